@@ -6,11 +6,11 @@ from typing_extensions import disjoint_base
 
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.exchange import Batch, Exchange
-from dynafast._ext.client.messages import Answer, Done, Found, Written
+from dynafast._ext.client.messages import Done, Found, Response, Written
 
 __all__ = ["Caller"]
 
-_A = TypeVar("_A", bound=Answer)
+_A = TypeVar("_A", bound=Response)
 _F = TypeVar("_F", bound=Found)
 _W = TypeVar("_W", bound=Written)
 

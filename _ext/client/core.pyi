@@ -15,9 +15,9 @@ __all__ = [
     "Close",
     "Core",
     "Open",
+    "Send",
     "Turn",
     "Wake",
-    "Write",
     "check_timeout",
 ]
 
@@ -29,9 +29,9 @@ class Open:
     def __new__(cls, link: Link) -> Open: ...
 
 @final
-class Write:
+class Send:
     link: Link
-    def __new__(cls, link: Link) -> Write: ...
+    def __new__(cls, link: Link) -> Send: ...
 
 @final
 class Close:
@@ -49,7 +49,7 @@ class Turn:
     settled: bool
     def __new__(cls, owner: object) -> Turn: ...
 
-_Effect: TypeAlias = Open | Write | Close | Wake
+_Effect: TypeAlias = Open | Send | Close | Wake
 
 @disjoint_base
 class Core:

@@ -3,7 +3,7 @@
 The duties of the shell around it:
 
 1. Call `Core` and the generators of `dynafast.client.calls` from one thread at a time.
-2. After each such call, perform the `effects()`: `Open` (connect, then call `connected` or `lost`), `Write` (send all
+2. After each such call, perform the `effects()`: `Open` (connect, then call `connected` or `lost`), `Send` (send all
    that `output` returns), `Close` (close the socket), `Wake` (wake the owner of a ticket).
 3. Report bytes that arrive by `received`, and the end of a connection by `lost`.
 
@@ -50,7 +50,7 @@ __all__ = [
     "Open",
     "Turn",
     "Wake",
-    "Write",
+    "Send",
     "check_timeout",
 ]
 
@@ -66,7 +66,7 @@ cdef class Open:
         self.link = link
 
 
-cdef class Write:
+cdef class Send:
     """``link.output`` may have bytes to send."""
 
     cdef readonly Link link
@@ -165,8 +165,8 @@ cdef class Core:
         if effects:
             self.pending = []
             for effect in effects:
-                if type(effect) is Write:
-                    (<Write>effect).link.announced = False
+                if type(effect) is Send:
+                    (<Send>effect).link.announced = False
         return effects
 
     def connected(self, Link link):
@@ -580,7 +580,7 @@ cdef class Core:
         """Let the shell call `output`, once for all that is queued before its next look at the effects."""
         if not link.announced:
             link.announced = True
-            self.pending.append(Write(link))
+            self.pending.append(Send(link))
         return 0
 
     cdef int greeted(self, Link link, double trip_s) except -1:

@@ -9,7 +9,7 @@ May not: touch a socket or a clock other than the core's. The event loop is a `d
 
 cimport cython
 
-from dynafast._ext.client.core import Close, Open, Wake, Write
+from dynafast._ext.client.core import Close, Open, Wake, Send
 from dynafast._ext.client.exchange import advance
 from dynafast._ext.client.limiter import Limiter
 
@@ -214,7 +214,7 @@ cdef class Dispatcher:
                     owner = effect.owner
                     if type(owner) is Running:
                         self.resume(<Running>owner)
-                elif type(effect) is Write:
+                elif type(effect) is Send:
                     self.unsent[effect.link] = None
                 elif type(effect) is Open and core.closed:
                     core.lost(effect.link, "the client is closed")

@@ -21,7 +21,7 @@ import socket
 import threading
 from time import monotonic
 
-from dynafast._ext.client.core import Close, Open, Wake, Write
+from dynafast._ext.client.core import Close, Open, Wake, Send
 from dynafast._ext.client.exchange import advance
 from dynafast._ext.client.limiter import Limiter
 
@@ -459,7 +459,7 @@ cdef class Driver:
                 self.closing = False
             for effect in core.effects():
                 kind = type(effect)
-                if kind is Write:
+                if kind is Send:
                     self._wires.write(effect.link)
                 elif kind is Wake:
                     (<Waiter?>effect.owner).wake()

@@ -5,12 +5,12 @@ from typing_extensions import disjoint_base
 
 from dynafast._ext.client.core import Core, Turn
 from dynafast._ext.client.link import Ticket
-from dynafast._ext.client.messages import Answer, Request
+from dynafast._ext.client.messages import Request, Response
 from dynafast.errors import DynafastError
 
 __all__ = ["Batch", "Exchange", "Steps", "Wait", "advance"]
 
-_A = TypeVar("_A", bound=Answer)
+_A = TypeVar("_A", bound=Response)
 _R = TypeVar("_R", covariant=True)
 _S = TypeVar("_S")
 _T = TypeVar("_T")

@@ -34,7 +34,7 @@ from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.core cimport listen, note_latency, quiet_s
 from dynafast._ext.client.hedging cimport OVERDRAFT
 from dynafast._ext.client.link cimport Ticket
-from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Answer, Done, Receipted, Written
+from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Response, Done, Receipted, Written
 from dynafast._ext.clock cimport time_to_ms
 
 cdef extern from "Python.h":
@@ -362,7 +362,7 @@ cdef class Exchange(Steps):
                 if took_s > LATE_S and self.key is not None:
                     self.core.doubt(self.address, ticket.link.heard_at)
                 self.answer = ticket.answer
-                (<Answer>self.answer).degraded = self.degradation is not None and self.degradation.lowered
+                (<Response>self.answer).degraded = self.degradation is not None and self.degradation.lowered
                 return True
             if not isinstance(ticket.answer, RequestError):
                 raise PeerProtocolError(f"not a response to a {Op(self.request.op).name}")

@@ -20,7 +20,7 @@ cdef bint holds_for_all_copies(Request request, response) except -1:
     A refusal does not, since the hedge may take effect. Neither does a change that may have found nothing to do: an
     atomic delete could report that there was no value, and its hedge could then delete a later one.
     """
-    if not isinstance(response, Answer):
+    if not isinstance(response, Response):
         return False
     if injected("hedged-change-trusts-first"): return True
     return request.op == PUT or request.fields[1] in _ALWAYS_LISTED

@@ -2,7 +2,7 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import final
 
-from dynafast._ext.client.messages import Answer, Request
+from dynafast._ext.client.messages import Request, Response
 from dynafast.errors import DynafastError
 
 __all__ = ["OUTPUT_SIZE", "OUTSTANDING_MAX_BYTES", "OUTSTANDING_MAX_COUNT", "OVERDUE_S", "Link", "State", "Ticket"]
@@ -25,7 +25,7 @@ class Ticket:
     deadline: float
     owner: object
     handed: bool
-    answer: Answer | DynafastError | None
+    answer: Response | DynafastError | None
     failure: DynafastError | None
     @property
     def settled(self) -> bool: ...

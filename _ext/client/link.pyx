@@ -69,7 +69,7 @@ cdef class Ticket:
         deadline: when the request must be answered.
         owner: who waits for the answer and must be woken; None: nobody does.
         handed: whether a byte of the request may have reached the node.
-        answer: the answer of the node, once it has come: an `Answer` or a RequestError.
+        answer: the answer of the node, once it has come: an `Response` or a RequestError.
         failure: why no answer will come.
     """
 

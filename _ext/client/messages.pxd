@@ -35,15 +35,15 @@ cdef class Request:
     cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time) except -1
 
 
-cdef class Answer:
+cdef class Response:
     cdef public bint degraded
 
 
-cdef class Done(Answer):
+cdef class Done(Response):
     cdef readonly object result
 
 
-cdef class Receipted(Answer):
+cdef class Receipted(Response):
     cdef readonly bytes context     # or None
     cdef uint64_t[RECEIPT_SIZE] receipt_numbers
     cdef uint64_t told              # hybrid time of the node

@@ -3,7 +3,7 @@ from typing import Any, TypeAlias, TypeVar, final
 
 from typing_extensions import disjoint_base
 
-__all__ = ["Answer", "Done", "Found", "Receipted", "Request", "Written", "hello", "read_hello", "read_listed"]
+__all__ = ["Done", "Found", "Receipted", "Request", "Response", "Written", "hello", "read_hello", "read_listed"]
 
 _Found = TypeVar("_Found", bound=Found)
 _Row: TypeAlias = tuple[int, int, int, bytes, bytes, int]
@@ -25,21 +25,21 @@ class Request:
         options: dict[str, object] | None = None,
         *,
         timed: bool = False,
-        result: type[Answer] | None = None,
+        result: type[Response] | None = None,
         resolver: Callable[[list[bytes]], bytes] | None = None,
     ) -> None: ...
 
 @disjoint_base
-class Answer:
+class Response:
     degraded: bool
 
 @final
-class Done(Answer):
+class Done(Response):
     result: Any
     def __init__(self, result: Any) -> None: ...
 
 @disjoint_base
-class Receipted(Answer):
+class Receipted(Response):
     context: bytes | None
     def _receipt(self) -> _Receipt: ...
     def _flags(self) -> int: ...

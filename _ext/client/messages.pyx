@@ -41,7 +41,7 @@ cdef enum:
 cdef Py_ssize_t _FRAME_MAX = FRAME_MAX
 cdef tuple _NOTHING = ()
 
-__all__ = ["Answer", "Done", "Found", "Receipted", "Request", "Written", "hello", "read_hello", "read_listed"]
+__all__ = ["Response", "Done", "Found", "Receipted", "Request", "Written", "hello", "read_hello", "read_listed"]
 
 
 cdef class Request:
@@ -113,7 +113,7 @@ cdef class Request:
         return 0
 
 
-cdef class Answer:
+cdef class Response:
     """What a node has answered, unless it is an error.
 
     Attributes:
@@ -121,7 +121,7 @@ cdef class Answer:
     """
 
 
-cdef class Done(Answer):
+cdef class Done(Response):
     """OK: the result of any request but a get or a put."""
 
     def __init__(self, result):
@@ -134,7 +134,7 @@ cdef class Done(Answer):
         return f"Done({self.result!r})"
 
 
-cdef class Receipted(Answer):
+cdef class Receipted(Response):
     """FOUND or WRITTEN: both carry a context, and a receipt that says how many replicas the answer rests on."""
 
     cdef bint is_forwarded(self) noexcept:
@@ -283,7 +283,7 @@ cdef Receipted read_receipted(Cursor *c, uint64_t op, uint64_t fields, Request r
 
 
 cdef object read_decoded(list item, Request request):
-    """Return the answer in a decoded message, an `Answer` or a RequestError; *request* as for `read_receipted`.
+    """Return the answer in a decoded message, an `Response` or a RequestError; *request* as for `read_receipted`.
 
     Raises:
         PeerProtocolError: no correct node sends such a message.

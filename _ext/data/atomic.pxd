@@ -22,7 +22,7 @@ cdef enum:
 cdef class Register
 
 
-cdef class Outcome:
+cdef class ChangeOutcome:
     cdef readonly Register register # after the change
     cdef readonly object result
     cdef readonly str code          # of an error; None: it is done
@@ -41,13 +41,13 @@ cdef class Register:
     cdef Register ended(self, uint64_t now, uint64_t stamp)
     cdef uint64_t newest(self) noexcept
     cdef Register noted(self, Change change, uint64_t time, int64_t result)
-    cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor)
-    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp)
-    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp)
+    cdef ChangeOutcome apply(self, Change change, uint64_t now, uint64_t floor)
+    cdef ChangeOutcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp)
+    cdef ChangeOutcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp)
     cpdef bytes encode(self)
 
 
-cdef Outcome listed_outcome(Register held, Change change, uint64_t time, int64_t result)
+cdef ChangeOutcome listed_outcome(Register held, Change change, uint64_t time, int64_t result)
 cdef bint is_atomic(bytes object_key) noexcept
 cdef uint64_t promised(Record record) noexcept
 cdef uint64_t accepted(Record record) noexcept

@@ -6,7 +6,7 @@ from dynafast._ext.data.record import Record
 
 __all__ = [
     "ACCEPTED",
-    "Outcome",
+    "ChangeOutcome",
     "Register",
     "accepted_record",
     "holds_value",
@@ -20,7 +20,7 @@ ACCEPTED: int
 STEPS: int
 
 @final
-class Outcome:
+class ChangeOutcome:
     @property
     def register(self) -> Register: ...
     @property
@@ -58,7 +58,7 @@ class Register:
         changes: Iterable[tuple[int, int, int]] = (),
     ) -> None: ...
     def is_over(self, now: int) -> bool: ...
-    def after(self, change: Change, now: int, floor: int) -> Outcome: ...
+    def after(self, change: Change, now: int, floor: int) -> ChangeOutcome: ...
     def encode(self) -> bytes: ...
 
 def accepted_record(register: Register, ballot: int) -> Record: ...

@@ -44,7 +44,7 @@ cdef bytes _PREFIX = ATOMIC_PREFIX
 
 __all__ = [
     "ACCEPTED",
-    "Outcome",
+    "ChangeOutcome",
     "Register",
     "accepted_record",
     "holds_value",
@@ -71,7 +71,7 @@ cdef tuple _REFUSALS = ("conflict", "fenced", "not-a-number")
 
 
 @cython.no_gc                       # it refers to a state and a result only: the garbage collector need not visit it
-cdef class Outcome:
+cdef class ChangeOutcome:
     """What came of a change: the state after it, its result, and the error code if it was not done.
 
     The result is what the client gets: of SET the version, of DELETE and EXPIRE whether there was a value, of ADD the
@@ -79,8 +79,8 @@ cdef class Outcome:
     """
 
 
-cdef Outcome _outcome(Register register, object result, str code):
-    cdef Outcome outcome = Outcome.__new__(Outcome)
+cdef ChangeOutcome _outcome(Register register, object result, str code):
+    cdef ChangeOutcome outcome = ChangeOutcome.__new__(ChangeOutcome)
     outcome.register = register
     outcome.result = result
     outcome.code = code
@@ -182,8 +182,8 @@ cdef class Register:
         """See `apply`."""
         return self.apply(change, now, floor)
 
-    cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor):
-        """Return the `Outcome` of a change.
+    cdef ChangeOutcome apply(self, Change change, uint64_t now, uint64_t floor):
+        """Return the `ChangeOutcome` of a change.
 
         Args:
             change: the change.
@@ -233,7 +233,7 @@ cdef class Register:
             return _outcome(held, None, "uncertain" if change.unanswered else "late")
         return self._done(held, change, now, stamp)
 
-    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp):
+    cdef ChangeOutcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp):
         cdef Register after
         if change.argument is None:         # no commands: a background task gives the whole next state
             return _outcome(<Register?>change.function(held, stamp), None, None)
@@ -256,7 +256,7 @@ cdef class Register:
         change.replies[max(stamp, after.version), mark] = replies
         return _outcome(after, replies, None)
 
-    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):
+    cdef ChangeOutcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):
         cdef uint64_t end = min(change.sent, now) + ms_to_time(change.ttl_ms) if change.ttl_ms else 0
         cdef Register after
         cdef int64_t number
@@ -298,7 +298,7 @@ cdef class Register:
         return data
 
 
-cdef Outcome listed_outcome(Register held, Change change, uint64_t time, int64_t result):
+cdef ChangeOutcome listed_outcome(Register held, Change change, uint64_t time, int64_t result):
     """Return the outcome of a change that `Register.changes` lists with *time* and *result*."""
     if time & REFUSED:
         reached("retry-finds-refusal")
@@ -321,7 +321,7 @@ cdef inline bint _lists_any_outcome(Change change) noexcept:
     return change.unanswered != 0
 
 
-cdef Outcome _unchanged(Register held, Change change, uint64_t now, object result, str code):
+cdef ChangeOutcome _unchanged(Register held, Change change, uint64_t now, object result, str code):
     """Return the outcome of a change that does nothing. *code*: why it was refused."""
     cdef Register after
     if not _lists_any_outcome(change):

@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t, uint64_t
 
 cimport cython
 
-from dynafast._ext.data.atomic cimport Outcome, Register
+from dynafast._ext.data.atomic cimport ChangeOutcome, Register
 from dynafast._ext.data.change cimport Change
 
 
@@ -15,7 +15,7 @@ cdef class OutcomeLog:
     cdef uint64_t until             # up to the state with this version
     cdef int64_t extended_ns
     cdef int extend(self, Register chosen, int64_t now_ns) except -1
-    cdef Outcome recall(self, Change change, Register register)
+    cdef ChangeOutcome recall(self, Change change, Register register)
 
 
 cdef Py_ssize_t count_recent(Register register, uint64_t now) noexcept

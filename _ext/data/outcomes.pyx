@@ -14,7 +14,7 @@ cimport cython
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport load_be
-from dynafast._ext.data.atomic cimport CHANGE_SIZE, KEPT_MS, Outcome, Register, listed_outcome
+from dynafast._ext.data.atomic cimport CHANGE_SIZE, KEPT_MS, ChangeOutcome, Register, listed_outcome
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.probes cimport reached
 
@@ -109,7 +109,7 @@ cdef class OutcomeLog:
         self.until, self.extended_ns = chosen.version, now_ns
         return _trim(self)
 
-    cdef Outcome recall(self, Change change, Register register):
+    cdef ChangeOutcome recall(self, Change change, Register register):
         """Return the outcome of a change that was applied before; else None. *register* is the key's present state.
 
         If the log proves that the change was not applied, the change counts as sent just before the log's end. From

@@ -4,7 +4,7 @@ from typing import Any
 
 from typing_extensions import disjoint_base
 
-__all__ = ["Connection", "Request"]
+__all__ = ["HttpConnection", "HttpRequest"]
 
 CONNECTIONS_MAX: int
 HEADERS_MAX: int
@@ -13,7 +13,7 @@ IDLE_S: float
 STALLED_S: float
 
 @disjoint_base
-class Request:
+class HttpRequest:
     @property
     def transport(self) -> asyncio.Transport: ...
     @property
@@ -27,9 +27,11 @@ class Request:
     def take(self) -> bytes: ...
 
 @disjoint_base
-class Connection:
+class HttpConnection:
     def __init__(
-        self, handle: Callable[[Request], Generator[Any, Any, tuple[int, bytes, bytes]]], connections: set[Connection]
+        self,
+        handle: Callable[[HttpRequest], Generator[Any, Any, tuple[int, bytes, bytes]]],
+        connections: set[HttpConnection],
     ) -> None: ...
     @property
     def transport(self) -> asyncio.Transport: ...

@@ -24,7 +24,7 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser, par
 
 from dynafast.monotonic import monotonic_s
 
-__all__ = ["Connection", "Request"]
+__all__ = ["HttpConnection", "HttpRequest"]
 
 CONNECTIONS_MAX = 900  # leaves room for the connections to nodes under the usual limit of 1,024 open files
 HEADERS_MAX = 64 * 1024
@@ -44,7 +44,7 @@ def _first_lines(status, second):
     return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\ndate: {formatdate(second, usegmt=True)}\r\n".encode()
 
 
-cdef class Request:
+cdef class HttpRequest:
     """A request whose headers have arrived.
 
     Attributes:
@@ -64,7 +64,7 @@ cdef class Request:
         return b"".join(pieces)
 
 
-cdef class Connection:
+cdef class HttpConnection:
     """An `asyncio.Protocol` that serves one request at a time, and closes itself when it exceeds a bound.
 
     Args:
@@ -75,7 +75,7 @@ cdef class Connection:
     cdef readonly object transport
     cdef object _handle, _connections, _parser, _socket, _watchdog
     cdef list _queue                    # the requests without a response
-    cdef Request _receiving             # the one whose body is arriving; None: the body is discarded
+    cdef HttpRequest _receiving             # the one whose body is arriving; None: the body is discarded
     cdef object _handler                # of the first request
     cdef bint _wants_body, _is_paused, _is_full, _is_stopping, _is_idle
     cdef bint _is_lingering             # the last response is written, and all further input is discarded
@@ -156,7 +156,7 @@ cdef class Connection:
         complete = [request for request in self._queue if request.arrived is not None]
         if not complete or not self.transport.can_write_eof():
             return False
-        (<Request>complete[len(complete) - 1]).keep_alive = False
+        (<HttpRequest>complete[len(complete) - 1]).keep_alive = False
         self._queue = complete
         return True
 
@@ -186,14 +186,14 @@ cdef class Connection:
 
     def on_headers_complete(self):
         """Queue a request. An exception stops the parser."""
-        cdef Request request
+        cdef HttpRequest request
         parser, url = self._parser, self._url
         self._unparsed, method = 0, parser.get_method()
         if len(url) + self._head_size > HEADERS_MAX or len(self._queue) > PIPELINE_MAX or method == b"CONNECT":
             self.transport.abort()
             raise ConnectionAbortedError
         if not parser.should_upgrade():
-            request = Request()
+            request = HttpRequest()
             request.transport, request.method, request.headers = self.transport, method, self._headers
             request.path, request.pieces = url if url == b"/" else parse_url(url).path, []
             request.keep_alive = parser.should_keep_alive() and parser.get_http_version() != "1.0"
@@ -236,7 +236,7 @@ cdef class Connection:
     cdef _regulate(self):
         """Read no further while a request, or a piece of its body, waits to be taken."""
         queue = self._queue
-        is_ahead = bool(queue and (len(queue) > 1 or (<Request>queue[0]).pieces or self._handler is None))
+        is_ahead = bool(queue and (len(queue) > 1 or (<HttpRequest>queue[0]).pieces or self._handler is None))
         if is_ahead != self._is_paused and not self.transport.is_closing():
             self._is_paused = is_ahead
             self.transport.pause_reading() if is_ahead else self.transport.resume_reading()
@@ -260,7 +260,7 @@ cdef class Connection:
                     self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         self._regulate()
 
-    cdef _respond(self, Request request, tuple response):
+    cdef _respond(self, HttpRequest request, tuple response):
         if self._receiving is request:
             self._receiving = None
         self._responded_s, self._is_idle = time.monotonic(), not self._queue

@@ -4,14 +4,14 @@ from typing import final
 from dynafast._ext.load.keys import Keys
 from dynafast._ext.load.links import Links
 
-__all__ = ["KIND_NAMES", "Driver", "clock_ns"]
+__all__ = ["KIND_NAMES", "LoadDriver", "clock_ns"]
 
 KIND_NAMES: tuple[str, ...]
 
 def clock_ns() -> int: ...
 
 @final
-class Driver(Links):
+class LoadDriver(Links):
     done: int
     failed: int
     wrong: int
@@ -45,7 +45,7 @@ class Driver(Links):
         range_max: int,
         owners: bytes,
         timeout_ns: int,
-    ) -> Driver: ...
+    ) -> LoadDriver: ...
     def route(self, table: bytes, replicas: int) -> None: ...
     def schedule(self, paces: tuple[tuple[int, float], ...], start_ns: int) -> None: ...
     def count_from(self, begin_ns: int) -> None: ...

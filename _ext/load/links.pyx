@@ -33,7 +33,7 @@ cdef int append(Buffer *buffer, bytes data) except -1:
 
 
 cdef class Links:
-    """Connections, spread evenly over the nodes. `dynafast._ext.load.driver.Driver` describes the arguments."""
+    """Connections, spread evenly over the nodes. `dynafast._ext.load.driver.LoadDriver` describes the arguments."""
 
     def __cinit__(
         self, codec, tuple nodes, *, bytes greeting, bytes get_tail, bytes put_tail, bytes replace_tail, int64_t need,

@@ -48,7 +48,7 @@ from dynafast._ext.request.homes cimport Homes
 from dynafast._ext.request.relay cimport no_majority
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
-    Request,
+    NodeOperation,
     RequestTable,
     deadline_of,
     max_age,
@@ -174,7 +174,7 @@ cdef class Proposer:
             return 0
         agreement.note_rival()
         if injected("pause-outlasts-rival"): return 0
-        if not isinstance(agreement.step, Pause) or agreement.round_trip_ns() >= BUCKET_NS:
+        if not isinstance(agreement.step, AgreementPause) or agreement.round_trip_ns() >= BUCKET_NS:
             return 0
         with suppress(StoreError):
             own = self.table.peek_staged(agreement.object_key, &local)
@@ -197,7 +197,7 @@ cdef class Proposer:
 
 
 @cython.final
-cdef class Agreement(Request):
+cdef class Agreement(NodeOperation):
     """The agreements about one key that this node leads, one after the other."""
 
     cdef Proposer proposer
@@ -205,7 +205,7 @@ cdef class Agreement(Request):
     cdef Promise promise
     cdef Queue queue
     cdef Contention contention
-    cdef Request step               # its latest `Prepare`, `Accept` or `Pause`; None: no request waits
+    cdef NodeOperation step               # its latest `Prepare`, `Accept` or `AgreementPause`; None: no request waits
     cdef int64_t started_ns         # when this attempt began
     cdef list preparation           # the timeline of this attempt's PREPARE; None: it was short, or not needed
 
@@ -406,7 +406,7 @@ cdef class Agreement(Request):
         return self.advance() if pause_ns < BUCKET_NS else self.pause(pause_ns)
 
     cdef int pause(self, int64_t pause_ns) except -1:
-        cdef Pause pause = Pause.__new__(Pause)
+        cdef AgreementPause pause = AgreementPause.__new__(AgreementPause)
         if injected("vote-while-pausing"): self.step = None
         self.end_step()
         self.step, pause.agreement = pause, self

@@ -212,7 +212,7 @@ cdef class Accept(LeaderBallot):
 
 
 @cython.final
-cdef class Pause(Request):
+cdef class AgreementPause(NodeOperation):
     """Leaves the key to another leader for a moment."""
 
     cdef Agreement agreement

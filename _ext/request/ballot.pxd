@@ -2,18 +2,18 @@
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
-from dynafast._ext.data.atomic cimport Outcome as ChangeOutcome, Register
+from dynafast._ext.data.atomic cimport ChangeOutcome, Register
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.quorum cimport Quorum
-from dynafast._ext.request.table cimport Deferred, Request, RequestTable
+from dynafast._ext.request.table cimport Deferred, NodeOperation, RequestTable
 from dynafast._ext.wire.connection cimport Connection
 
 
 cdef class Ballot
 
 
-cdef class OwnVote(Request):
+cdef class OwnVote(NodeOperation):
     cdef Ballot ballot
     cdef uint8_t seats
 
@@ -32,7 +32,7 @@ cdef class Ballot(Quorum):
     cdef int heard(self, int place, uint8_t seats, Record record) except -1
 
 
-cdef class ChangeRequest(Request):
+cdef class ChangeRequest(NodeOperation):
     cdef Connection client          # None: nobody waits, but an ended value has to be deleted
     cdef uint64_t client_id
     cdef Change change
@@ -42,7 +42,7 @@ cdef class ChangeRequest(Request):
     cdef ChangeOutcome outcome
     cdef Register register          # whose version and end the answer tells
     cdef int64_t started_ns
-    cdef Request awaited            # a read or an agreement; None: only for this node's store
+    cdef NodeOperation awaited            # a read or an agreement; None: only for this node's store
     cdef list earlier               # the timeline of the read in one trip that came before; None: it was short
     cdef int answer(self, Register register) except -1
     cdef int restart(self) except -1

@@ -30,7 +30,7 @@ from dynafast._ext.request.table cimport (
     ATOMIC_CHANGING,
     ATOMIC_READING,
     Deferred,
-    Request,
+    NodeOperation,
     RequestTable,
     check_synced,
     log_if_slow,
@@ -158,7 +158,7 @@ cdef class Ballot(Quorum):
         return self.heard(place, <uint8_t>seats, record)
 
 
-cdef class OwnVote(Request):
+cdef class OwnVote(NodeOperation):
     """The vote of the coordinator's own node. It counts once a flush covers the record."""
 
     cdef int accepted(self) except -1:
@@ -180,7 +180,7 @@ cdef class OwnVote(Request):
         return 0
 
 
-cdef class ChangeRequest(Request):
+cdef class ChangeRequest(NodeOperation):
     """A client that waits for the outcome of its change, or of its read."""
 
     cdef int answer(self, Register register) except -1:

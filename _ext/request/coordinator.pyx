@@ -57,7 +57,7 @@ from dynafast._ext.request.table cimport (
     GroupCommit,
     Operation,
     Pending,
-    Request,
+    NodeOperation,
     RequestTable,
     Stats,
     check_synced,
@@ -68,7 +68,7 @@ from dynafast._ext.request.table cimport (
     wake_crowded,
 )
 from dynafast._ext.request.view cimport Peer, View
-from dynafast._ext.request.write cimport Write, new_write
+from dynafast._ext.request.write cimport WriteRequest, new_write
 from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, OK, Connection, Options
 
 cdef enum:
@@ -158,7 +158,7 @@ cdef class Coordinator(RequestTable):
         self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
         const Options *options,
     ) except -1:
-        cdef Write write
+        cdef WriteRequest write
         self.clock.observe(options.time)
         _sample(self, conn, key, atomic=False, writes=True)
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, value is not None):
@@ -180,7 +180,7 @@ cdef class Coordinator(RequestTable):
             write.options.sent = 0          # its retries are refused, so a node may stamp it
         return self.begin_put(write)
 
-    cdef int begin_put(self, Write write) except -1:
+    cdef int begin_put(self, WriteRequest write) except -1:
         cdef Put put
         if self.writer.router.sends_away(write):
             return 1
@@ -423,7 +423,7 @@ cdef class Coordinator(RequestTable):
 
     def after_flush(self, done not None):
         """Call *done* once everything written so far is durable."""
-        cdef AfterFlush request = AfterFlush()
+        cdef AfterSync request = AfterSync()
         request.done = done
         self.commits.await_sync(request)
 
@@ -523,7 +523,7 @@ cdef class Coordinator(RequestTable):
         return 0
 
 
-cdef class Call(Request):
+cdef class Call(NodeOperation):
     """A rare request of this node to a peer; ``done(result, error)`` is called exactly once."""
 
     cdef Peer asked
@@ -557,7 +557,7 @@ cdef class Call(Request):
         return 0
 
 
-cdef class AfterFlush(Operation):
+cdef class AfterSync(Operation):
     """A step of a background task that waits for a flush; ``done()`` is called then."""
 
     cdef object done

@@ -5,11 +5,11 @@ from libc.stdint cimport int64_t, uint64_t
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.slices cimport Span
-from dynafast._ext.request.table cimport Request
+from dynafast._ext.request.table cimport NodeOperation
 from dynafast._ext.wire.connection cimport Connection
 
 
-cdef class RangePage(Request):
+cdef class RangePage(NodeOperation):
     cdef Connection client          # None: it has its response
     cdef uint64_t client_id
     cdef int64_t arrived_ns

@@ -17,7 +17,7 @@ from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport ChangeRequest
 from dynafast._ext.request.messages cimport put_context, put_live
-from dynafast._ext.request.table cimport RANGING, Request
+from dynafast._ext.request.table cimport RANGING, NodeOperation
 from dynafast._ext.wire.connection cimport LARGE
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -43,7 +43,7 @@ def cursor_name(bytes cursor not None, bytes key not None, bint reverse):
     return name
 
 
-cdef class RangePage(Request):
+cdef class RangePage(NodeOperation):
     """One page. The coordinator calls `fill`, then `settle`."""
 
     cdef int fill(self, list keys, list records, set disputed, bytes last) except -1:

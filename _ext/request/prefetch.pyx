@@ -7,7 +7,7 @@ promises nothing. GC still reads each record itself, and so sees every later wri
 from dynafast.errors import StoreError
 
 from dynafast._ext.data.record cimport Local, Record
-from dynafast._ext.request.table cimport DEFERRED_MS, Request, RequestTable
+from dynafast._ext.request.table cimport DEFERRED_MS, NodeOperation, RequestTable
 
 cdef enum:
     WINDOW_KEYS = 32                # that are read at once; the reads of clients queue behind no more than these
@@ -16,7 +16,7 @@ cdef enum:
 __all__ = ["Prefetch"]
 
 
-cdef class Prefetch(Request):
+cdef class Prefetch(NodeOperation):
     """Loads the records of some object *keys*. Then *done* is called once, in a later gap between requests."""
 
     cdef list keys                  # that were not looked at yet

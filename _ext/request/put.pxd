@@ -7,7 +7,7 @@ from dynafast._ext.request.routing cimport Router
 from dynafast._ext.request.rules cimport Verdict
 from dynafast._ext.request.stamps cimport Stamps
 from dynafast._ext.request.table cimport Deferred, RequestTable
-from dynafast._ext.request.write cimport Write
+from dynafast._ext.request.write cimport WriteRequest
 
 
 cdef enum Step:                     # the result of a phase: what the write does next
@@ -35,7 +35,7 @@ cdef class Put(Replication):
     cdef Writer writer
     cdef Verdict verdict
     cdef Py_ssize_t value_bytes     # of the new value and the key's present ones
-    cdef int begin(self, Writer writer, Write write) except -1
+    cdef int begin(self, Writer writer, WriteRequest write) except -1
     cdef Step run(self) except RAISED
     cdef Step admit(self) except RAISED
     cdef Step load(self, Record held, Record seen) except RAISED

@@ -49,7 +49,7 @@ from dynafast._ext.request.rules cimport (
 from dynafast._ext.request.stamps cimport Stamps
 from dynafast._ext.request.table cimport ID_SIZE, Deferred, RequestTable
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.request.write cimport Write, size_of
+from dynafast._ext.request.write cimport WriteRequest, size_of
 from dynafast._ext.wire.connection cimport LARGE, Options
 
 cdef enum:
@@ -80,7 +80,7 @@ cdef class Writer:
 cdef class Put(Replication):
     """One attempt of this node to coordinate a write."""
 
-    cdef int begin(self, Writer writer, Write write) except -1:
+    cdef int begin(self, Writer writer, WriteRequest write) except -1:
         """Run the phases up to `store`, and turn errors into a response. Return 1 if the write is put off."""
         cdef int is_put_off
         self.writer = writer
@@ -117,7 +117,7 @@ cdef class Put(Replication):
     cdef Step admit(self) except RAISED:
         """Refuse a write that is too old, or for which too few nodes can be reached."""
         cdef RequestTable table = self.writer.table
-        cdef Write write = self.write
+        cdef WriteRequest write = self.write
         cdef const Options *options = &write.options
         if options.sent and self.writer.dots.is_late(options):
             write.conn.fail(
@@ -141,7 +141,7 @@ cdef class Put(Replication):
 
     cdef Step load(self, Record held, Record seen) except RAISED:
         """Check that the write has all that it needs in memory. *held* is None if only the disk has the record."""
-        cdef Write write = self.write
+        cdef WriteRequest write = self.write
         if held is None:
             return AWAIT_RECORD
         if write.options.touch and write.found is None and not covers_context(held, seen):   # others have the value
@@ -154,7 +154,7 @@ cdef class Put(Replication):
     cdef Step decide(self, Record known, Record seen, Local *local) except RAISED:
         """Rank the write, and apply the ``rules``. If it may proceed, `record` becomes the key's next record."""
         cdef Writer writer = self.writer
-        cdef Write write = self.write
+        cdef WriteRequest write = self.write
         cdef Record record, found
         cdef Attempt attempt
         cdef uint64_t stamp
@@ -305,7 +305,7 @@ cdef inline Record _learn(Put put, Record held):
 
 cdef inline Record _describe(Attempt *attempt, Put put, Record known):
     """Fill in *attempt*. Return what replicas have reported, or None. With ``w=1``, this node is a quorum by itself."""
-    cdef Write write = put.write
+    cdef WriteRequest write = put.write
     cdef Record found = write.found
     memset(attempt, 0, sizeof(Attempt))
     attempt.is_retry = write.options.retry
@@ -329,7 +329,7 @@ cdef bint _counts_a_fallback(Put put) noexcept:
     return False
 
 
-cdef inline void _fill_version(Put put, Write write) noexcept:
+cdef inline void _fill_version(Put put, WriteRequest write) noexcept:
     """Give the version of a put its write id and its value. The put holds the value, since the version points to it."""
     cdef Version *to = &put.version
     put.value = write.value

@@ -6,7 +6,7 @@ from libc.stdint cimport int8_t, int64_t, uint8_t, uint64_t
 from dynafast._ext.codec cimport Buffer
 from dynafast._ext.request.activity cimport Cause
 from dynafast._ext.request.counting cimport Tally
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport NodeOperation, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection
 
@@ -47,7 +47,7 @@ cdef struct Slot:                   # one node that a request asks
     int64_t done_ns                 # when it became DONE
 
 
-cdef class Quorum(Request):
+cdef class Quorum(NodeOperation):
     cdef Connection client
     cdef uint64_t client_id
     cdef bint forwarded

@@ -17,7 +17,7 @@ from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
 from dynafast._ext.request.counting cimport Tally, count_bits, count_votes, hosts_needed, missing, reaches
-from dynafast._ext.request.table cimport Request, RequestTable, log_if_slow, object_key_of
+from dynafast._ext.request.table cimport NodeOperation, RequestTable, log_if_slow, object_key_of
 from dynafast._ext.request.view cimport SEATS_MAX, Peer, View
 from dynafast._ext.wire.connection cimport PEER, Connection
 
@@ -28,7 +28,7 @@ cdef object too_many(int asked, int replicas):
     )
 
 
-cdef class Quorum(Request):
+cdef class Quorum(NodeOperation):
     """A client's request that this node coordinates. It has a slot for each node that it asks."""
 
     def __cinit__(self):

@@ -3,12 +3,12 @@
 from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.codec cimport Buffer, Cursor
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport NodeOperation, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
 
 
-cdef class Forward(Request):
+cdef class Forward(NodeOperation):
     cdef Connection client
     cdef uint64_t client_id
     cdef list left                  # replicas not asked yet, the best last

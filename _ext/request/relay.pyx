@@ -27,7 +27,7 @@ from dynafast._ext.request.get cimport DeferredGet, coordinate_get
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
     READING,
-    Request,
+    NodeOperation,
     RequestTable,
     log_if_slow,
     object_key_of,
@@ -178,7 +178,7 @@ cdef class Relayer:
         return 1
 
 
-cdef class Forward(Request):
+cdef class Forward(NodeOperation):
     """A client's request that a replica coordinates, since this node is none. The base of all relays."""
 
     cdef Peer next_reachable(self):

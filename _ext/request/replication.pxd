@@ -6,11 +6,11 @@ from dynafast._ext.data.record cimport Record, Version
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.table cimport Operation
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.request.write cimport Write
+from dynafast._ext.request.write cimport WriteRequest
 
 
 cdef class Replication(Quorum):
-    cdef Write write
+    cdef WriteRequest write
     cdef Version version            # of the write
     cdef bytes value                # the owner of what `version` points to; None: a delete
     cdef Record record              # that this node has stored, and sends

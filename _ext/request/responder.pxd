@@ -2,11 +2,11 @@
 
 from libc.stdint cimport uint8_t, uint64_t
 
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport NodeOperation, RequestTable
 from dynafast._ext.wire.connection cimport Connection
 
 
-cdef class Acknowledgement(Request):
+cdef class Acknowledgement(NodeOperation):
     cdef Connection peer
     cdef uint64_t peer_id
     cdef uint8_t seats
@@ -17,7 +17,7 @@ cdef class Acknowledgement(Request):
     cdef int send(self, bint synced) except -1
 
 
-cdef class RecordAnswer(Request):
+cdef class RecordResponse(NodeOperation):
     cdef Connection peer
     cdef uint64_t peer_id
     cdef uint8_t seats
@@ -32,4 +32,4 @@ cdef int on_store(
     RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
     bytes record, uint64_t replaced,
 ) except -1
-cdef RecordAnswer show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition)
+cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition)

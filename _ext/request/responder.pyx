@@ -17,7 +17,7 @@ from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.table cimport (
     Deferred,
-    Request,
+    NodeOperation,
     RequestTable,
     check_synced,
     object_key_of,
@@ -34,7 +34,7 @@ cdef int on_fetch(
     cdef uint64_t position = position_in(table, key)
     cdef bytes object_key = object_key_of(position, key)
     cdef DeferredFetch deferred
-    cdef RecordAnswer answer
+    cdef RecordResponse answer
     cdef Local local
     cdef Record record
     cdef Py_ssize_t needed = 0
@@ -196,7 +196,7 @@ cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Rec
     return held
 
 
-cdef class Acknowledgement(Request):
+cdef class Acknowledgement(NodeOperation):
     """A replica's answer to STORE. It waits until the store has accepted the write, and for a flush if it needs one."""
 
     cdef int accepted(self) except -1:
@@ -234,7 +234,7 @@ cdef class Acknowledgement(Request):
         return conn.send_message(self.peer_id, out.data, out.size)
 
 
-cdef class RecordAnswer(Request):
+cdef class RecordResponse(NodeOperation):
     """An answer to another node that shows a record, and waits for the flush of that record."""
 
     cdef int accepted(self) except -1:
@@ -249,9 +249,9 @@ cdef class RecordAnswer(Request):
         return _send_fetched(self.table, self.peer, self.peer_id, self.seats, self.round, self.held, self.same)
 
 
-cdef RecordAnswer show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition):
+cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition):
     """Return an answer that shows a record, which the caller fills in as `held`."""
-    cdef RecordAnswer answer = RecordAnswer.__new__(RecordAnswer)
+    cdef RecordResponse answer = RecordResponse.__new__(RecordResponse)
     answer.table = table
     answer.peer = conn
     answer.peer_id = id

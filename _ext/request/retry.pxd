@@ -2,14 +2,14 @@
 
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.table cimport Deferred, RequestTable
-from dynafast._ext.request.write cimport Write
+from dynafast._ext.request.write cimport WriteRequest
 
 
 cdef class Inquiry(Get):
-    cdef Write write
+    cdef WriteRequest write
     cdef bint insists               # the write fails without a quorum
     cdef int resume(self, bint by_quorum) except -1
 
 
-cdef Deferred later_put(RequestTable table, Write write)
-cdef int inquire(RequestTable table, Write write) except -1
+cdef Deferred later_put(RequestTable table, WriteRequest write)
+cdef int inquire(RequestTable table, WriteRequest write) except -1

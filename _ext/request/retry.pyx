@@ -18,13 +18,13 @@ from dynafast._ext.request.table cimport (
     object_key_of,
 )
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.request.write cimport Write, size_of
+from dynafast._ext.request.write cimport WriteRequest, size_of
 
 
 cdef class DeferredPut(Deferred):
     """A put, from a client or relayed by another node."""
 
-    cdef Write write
+    cdef WriteRequest write
 
     cdef int arrived(self, object error) except -1:
         """See `Deferred`. After an *error* of the store, relay the put if its client would not try another node."""
@@ -42,7 +42,7 @@ cdef class DeferredPut(Deferred):
         return self.table.begin_put(self.write)
 
 
-cdef Deferred later_put(RequestTable table, Write write):
+cdef Deferred later_put(RequestTable table, WriteRequest write):
     """Return a request that starts *write* again."""
     cdef DeferredPut later = DeferredPut.__new__(DeferredPut)
     later.write = write
@@ -89,7 +89,7 @@ cdef class Inquiry(Get):
         return Get.give_up(self) if self.insists else self.resume(by_quorum=False)
 
     cdef int resume(self, bint by_quorum) except -1:
-        cdef Write write = self.write
+        cdef WriteRequest write = self.write
         self.finish()
         log_if_slow(self, self.client, self.arrived_ns, None)
         self.memory = None
@@ -111,7 +111,7 @@ cdef class Inquiry(Get):
         )
 
 
-cdef int inquire(RequestTable table, Write write) except -1:
+cdef int inquire(RequestTable table, WriteRequest write) except -1:
     """Start an `Inquiry`."""
     cdef Inquiry inquiry = Inquiry.__new__(Inquiry)
     cdef int need = write.options.need or table.write_quorum

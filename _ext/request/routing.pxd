@@ -6,7 +6,7 @@ from dynafast._ext.request.homes cimport Homes
 from dynafast._ext.request.relay cimport Forward
 from dynafast._ext.request.table cimport RequestTable
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.request.write cimport Write
+from dynafast._ext.request.write cimport WriteRequest
 
 
 cdef enum:
@@ -17,17 +17,17 @@ cdef class Router:
     cdef RequestTable table
     cdef Homes homes
     cdef list waiting               # Deferreds: updates that start again at the next tick
-    cdef bint sends_away(self, Write write) except -1
-    cdef bint sends_home(self, Write write) except -1
-    cdef bint is_settled_home(self, Write write) except -1
-    cdef int relay(self, Write write, Peer home) except -1
-    cdef int await_handover(self, Write write) except -1
+    cdef bint sends_away(self, WriteRequest write) except -1
+    cdef bint sends_home(self, WriteRequest write) except -1
+    cdef bint is_settled_home(self, WriteRequest write) except -1
+    cdef int relay(self, WriteRequest write, Peer home) except -1
+    cdef int await_handover(self, WriteRequest write) except -1
     cdef int resume(self) except -1
 
 
 cdef class PutRelay(Forward):
     cdef Router router
-    cdef Write write
+    cdef WriteRequest write
     cdef Peer asked                 # the replica whose response is awaited
     cdef uint64_t time              # the options `time` and `rank` that it was sent
     cdef uint64_t rank
@@ -40,4 +40,4 @@ cdef class PutRelay(Forward):
     cdef int give_up(self, str code, str message) except -1
 
 
-cdef bint is_relayed_by_a_replica(RequestTable table, Write write) except -1
+cdef bint is_relayed_by_a_replica(RequestTable table, WriteRequest write) except -1

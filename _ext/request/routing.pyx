@@ -43,7 +43,7 @@ from dynafast._ext.request.relay cimport (
 from dynafast._ext.request.retry cimport later_put
 from dynafast._ext.request.table cimport ID_SIZE, REMOVING, WRITING, Deferred, RequestTable, log_if_slow
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.request.write cimport Write, size_of
+from dynafast._ext.request.write cimport WriteRequest, size_of
 from dynafast._ext.wire.connection cimport ERROR, LARGE, PEER, PUT, WRITTEN, Options
 
 cdef str _UNKNOWN = "the write may or may not have been applied"
@@ -57,7 +57,7 @@ cdef class Router:
         self.homes = homes
         self.waiting = []
 
-    cdef bint sends_away(self, Write write) except -1:
+    cdef bint sends_away(self, WriteRequest write) except -1:
         """Route a write as far as that is possible without the key's record."""
         cdef RequestTable table = self.table
         cdef const Options *options = &write.options
@@ -74,7 +74,7 @@ cdef class Router:
             return False
         return self.sends_home(write)
 
-    cdef bint sends_home(self, Write write) except -1:
+    cdef bint sends_home(self, WriteRequest write) except -1:
         """Route a write that belongs to its key's home."""
         cdef RequestTable table = self.table
         cdef Py_ssize_t partition = write.partition
@@ -97,11 +97,11 @@ cdef class Router:
         self.relay(write, home)
         return True
 
-    cdef bint is_settled_home(self, Write write) except -1:
+    cdef bint is_settled_home(self, WriteRequest write) except -1:
         """Whether this node is the key's home, and has every write that others have coordinated in its place."""
         return self.homes.is_settled(write.partition) and self.homes.home(write.partition) is self.table.me
 
-    cdef int relay(self, Write write, Peer home) except -1:
+    cdef int relay(self, WriteRequest write, Peer home) except -1:
         """Send a write to its *home*; None: to the best replica that takes it."""
         cdef RequestTable table = self.table
         cdef PutRelay relay = PutRelay.__new__(PutRelay)
@@ -128,7 +128,7 @@ cdef class Router:
         needed = _needed(relay)
         return relay.fail("unavailable", f"needed {needed} replicas, reachable 0", {"needed": needed, "reachable": 0})
 
-    cdef int await_handover(self, Write write) except -1:
+    cdef int await_handover(self, WriteRequest write) except -1:
         """Start an update again at the next tick."""
         cdef Deferred later = later_put(self.table, write)
         write.found = None
@@ -258,7 +258,7 @@ cdef class PutRelay(Forward):
         return self.fail(code, message, {"needed": _needed(self), "answered": 0})
 
 
-cdef bint is_relayed_by_a_replica(RequestTable table, Write write) except -1:
+cdef bint is_relayed_by_a_replica(RequestTable table, WriteRequest write) except -1:
     """Whether a write comes from a healthy replica of its key, which has only sent it home."""
     cdef Peer peer
     for peer in <tuple>table.view.holders[write.partition]:
@@ -267,16 +267,16 @@ cdef bint is_relayed_by_a_replica(RequestTable table, Write write) except -1:
     return False
 
 
-cdef bint _takes_second_hop(Write write, Peer home) except -1:
+cdef bint _takes_second_hop(WriteRequest write, Peer home) except -1:
     """Whether to relay an update again. The peer that has sent it here may have no working link to the *home*."""
     return write.options.home_hop == 1 and not home.me and home.id != write.conn.peer
 
 
-cdef inline bint _is_patient(RequestTable table, Write write) noexcept:
+cdef inline bint _is_patient(RequestTable table, WriteRequest write) noexcept:
     return table.now_ns < write.patient_until_ns
 
 
-cdef inline int _kind_of(Write write) noexcept:
+cdef inline int _kind_of(WriteRequest write) noexcept:
     return REMOVING if write.value is None else WRITING
 
 
@@ -284,7 +284,7 @@ cdef int _needed(PutRelay relay) noexcept:
     return min(relay.write.options.need or relay.table.write_quorum, relay.table.view.most)
 
 
-cdef list _other_replicas(RequestTable table, Write write):
+cdef list _other_replicas(RequestTable table, WriteRequest write):
     """Return the replicas to ask, the best last. From format 5 on, that is the key's home."""
     cdef list replicas = by_speed(table.view.holders[write.partition], write.options.only or table.ranks_once)
     if table.me in replicas:
@@ -293,7 +293,7 @@ cdef list _other_replicas(RequestTable table, Write write):
 
 
 cdef int _put_request(Buffer out, PutRelay relay, int64_t left_ms) except -1:
-    cdef Write write = relay.write
+    cdef WriteRequest write = relay.write
     cdef const Options *options = &write.options
     cdef Py_ssize_t head
     cdef int pairs

@@ -168,7 +168,7 @@ cdef Slice decode_slice(Span span, object rows, bint complete):
 
 cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, object digest) except -1:
     """Respond to SLICE. *digest*: of the coordinator's slice; None: it has none."""
-    cdef SliceAnswer answer = SliceAnswer.__new__(SliceAnswer)
+    cdef SliceResponse answer = SliceResponse.__new__(SliceResponse)
     cdef Slice found
     cdef int seats = table.view.mine(table.view.locate(span.position))
     if table.refuses_early(conn, id):
@@ -193,7 +193,7 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     return table.commits.await_sync(answer) if found.unsynced else answer.covered()
 
 
-cdef class SliceAnswer(Operation):
+cdef class SliceResponse(Operation):
     """A response to SLICE. It waits for an fsync if it shows atomic items that are not durable yet."""
 
     cdef Connection conn

@@ -13,7 +13,7 @@ from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.data.record cimport Record, Version, floor_of, rank_of, top_of
 from dynafast._ext.probes cimport reached
 from dynafast._ext.request.rules cimport Attempt, would_be_a_sibling
-from dynafast._ext.request.write cimport Write
+from dynafast._ext.request.write cimport WriteRequest
 from dynafast._ext.xxh3 cimport hash_bytes, hash_under
 
 cdef enum:
@@ -49,7 +49,7 @@ cdef class Stamps:
     def __init__(self, Clock clock not None):
         self.clock = clock
 
-    cdef uint64_t stamp_of(self, Write write, Record known, Attempt *attempt) except? 0:
+    cdef uint64_t stamp_of(self, WriteRequest write, Record known, Attempt *attempt) except? 0:
         """Return the stamp of a write, and add to *attempt* what follows from earlier refusals."""
         cdef uint64_t stamp = max(write.options.sent, write.options.rank), lag = lag_of(self.clock)
         cdef const Refusal *refusal
@@ -80,7 +80,7 @@ cdef class Stamps:
             attempt.least_stamp = max(attempt.least_stamp, refusal.stamp + 1)
         return stamp
 
-    cdef int refuse(self, Write write, const Version *version, Record known, const Attempt *attempt) except -1:
+    cdef int refuse(self, WriteRequest write, const Version *version, Record known, const Attempt *attempt) except -1:
         """Refuse an attempt that has a rival, and keep its bound. Raises StoreError."""
         cdef Refusal refusal
         cdef uint64_t now = self.clock.tick()
@@ -107,7 +107,7 @@ cdef class Stamps:
         )
         return 0
 
-    cdef bint is_reserved(self, Write write, Record known) except -1:
+    cdef bint is_reserved(self, WriteRequest write, Record known) except -1:
         """Whether a refused overwrite of the key is on its way back, and an update would become its sibling."""
         cdef const Refusal *refusal = _find(self, hash_bytes(write.key, 0)) if self.has_refused else NULL
         if refusal == NULL or write.options.retry:
@@ -115,11 +115,11 @@ cdef class Stamps:
         return self.clock.now_ns < refusal.reserved_until_ns and floor_of(known).stamp < refusal.stamp
 
 
-cdef inline uint64_t _tag_of_write(Write write) except? 0:
+cdef inline uint64_t _tag_of_write(WriteRequest write) except? 0:
     return hash_under(write.key, write.write_id, sizeof(write.write_id), 0)
 
 
-cdef inline uint64_t _tag_of_time(Write write) except? 0:
+cdef inline uint64_t _tag_of_time(WriteRequest write) except? 0:
     return hash_bytes(write.key, write.options.sent)
 
 

@@ -11,7 +11,7 @@ from dynafast._ext.invariants cimport violated
 from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.activity cimport Sampler, SlowLog
 from dynafast._ext.request.view cimport Peer, View
-from dynafast._ext.request.write cimport Write
+from dynafast._ext.request.write cimport WriteRequest
 from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options, Outcome
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -155,7 +155,7 @@ cdef class Stats:
 cdef class RequestTable
 
 
-cdef class Request(Operation):
+cdef class NodeOperation(Operation):
     cdef RequestTable table
     cdef tuple subject(self)
     cdef list timeline(self, bint failed)
@@ -192,8 +192,8 @@ cdef class RequestTable(Handler):
     cdef Clock clock
     cdef int64_t arrival(self) noexcept
     cdef int note_long_turn(self, int64_t end_ns) except -1
-    cdef int enlist(self, Request request, int64_t timeout_ms) except -1
-    cdef int enlist_until(self, Request request, int64_t deadline_ns) except -1
+    cdef int enlist(self, NodeOperation request, int64_t timeout_ms) except -1
+    cdef int enlist_until(self, NodeOperation request, int64_t deadline_ns) except -1
     cdef Record peek(self, bytes object_key, Local *local)
     cdef Record borrow(self, bytes object_key)
     cdef bint settle(self, bytes object_key) except -1
@@ -204,7 +204,7 @@ cdef class RequestTable(Handler):
     cdef int fail_store(self, Connection conn, uint64_t id, object error) except -1
     # A request that has waited starts again at one of these; `Coordinator` implements them.
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1
-    cdef int begin_put(self, Write write) except -1
+    cdef int begin_put(self, WriteRequest write) except -1
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
 
 
@@ -213,7 +213,7 @@ cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:
     return position_of(key) if table.new_format else hash_bytes(key, 0)
 
 
-cdef inline int log_if_slow(Request request, Connection client, int64_t arrived_ns, str error) except -1:
+cdef inline int log_if_slow(NodeOperation request, Connection client, int64_t arrived_ns, str error) except -1:
     """Call this when a request gets its response. *error* is its code, or None."""
     if request.table.now_ns - arrived_ns >= request.table.slow_log.threshold_ns:
         return request.log_slow(client, arrived_ns, error)
@@ -241,7 +241,7 @@ cdef inline int64_t peer_deadline(RequestTable table) noexcept:
     return deadline_of(table.arrival(), DEFERRED_MS)
 
 
-cdef class Deferred(Request):
+cdef class Deferred(NodeOperation):
     cdef Connection conn
     cdef uint64_t id
     cdef bytes key

@@ -13,7 +13,7 @@ include "table_backlog.pxi"         # operations that wait for the disk
 include "table_stats.pxi"           # latencies and errors
 
 
-cdef class Request(Operation):
+cdef class NodeOperation(Operation):
     """An operation that knows its node."""
 
     cdef tuple subject(self):
@@ -37,11 +37,11 @@ cdef class Request(Operation):
 cdef class RequestTable(Handler):
     """The part of a coordinator that does not know what each request is for."""
 
-    cdef int enlist(self, Request request, int64_t timeout_ms) except -1:
+    cdef int enlist(self, NodeOperation request, int64_t timeout_ms) except -1:
         """Give a new request its id and its deadline."""
         return self.enlist_until(request, deadline_of(self.now_ns, timeout_ms))
 
-    cdef int enlist_until(self, Request request, int64_t deadline_ns) except -1:
+    cdef int enlist_until(self, NodeOperation request, int64_t deadline_ns) except -1:
         """Give an id to one step of a request. All steps share the deadline that the request got on arrival."""
         request.table = self
         request.deadline_ns = deadline_ns
@@ -140,11 +140,11 @@ cdef class RequestTable(Handler):
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         raise NotImplementedError
 
-    cdef int begin_put(self, Write write) except -1:
+    cdef int begin_put(self, WriteRequest write) except -1:
         raise NotImplementedError
 
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         raise NotImplementedError
 
 
-include "table_deferred.pxi"        # requests that have not started; last, since it derives from `Request`
+include "table_deferred.pxi"        # requests that have not started; last, since it derives from `NodeOperation`

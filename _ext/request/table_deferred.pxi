@@ -4,7 +4,7 @@ from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, waited
 from dynafast._ext.wire.connection cimport LARGE
 
 
-cdef class Deferred(Request):
+cdef class Deferred(NodeOperation):
     """A request that begins once the record of its key has been read, or has room. Nothing of it has been done yet.
 
     If its connection closes before that, the request never begins, like input that was never read: a write that another

@@ -34,7 +34,7 @@ cdef Py_ssize_t _OBJECT_KEY_MAX = POSITION_SIZE + KEY_MAX
 
 PAGE_KEYS = PAGE_KEYS_MAX
 
-__all__ = ["PAGE_KEYS", "Page", "PageQueue", "Triage", "is_page_of_keys"]
+__all__ = ["PAGE_KEYS", "GarbagePage", "PageQueue", "Triage", "is_page_of_keys"]
 
 
 def is_page_of_keys(keys):
@@ -50,7 +50,7 @@ def is_page_of_keys(keys):
 
 
 @cython.final
-cdef class Page:
+cdef class GarbagePage:
     """Records that take the steps of an agreement together.
 
     Attributes:
@@ -96,7 +96,7 @@ cdef class PageQueue:
     Attributes:
         routes: that of each partition; None: the queue takes none of its records.
         ready: the pages that are complete, oldest first.
-        filling: `Page.peers` -> the page that takes the next such record.
+        filling: `GarbagePage.peers` -> the page that takes the next such record.
         size: the bytes of memory in use.
         page_keys: how many keys make a page complete, up to `PAGE_KEYS`.
     """
@@ -126,14 +126,14 @@ cdef class PageQueue:
     cdef int add(self, Py_ssize_t partition, bytes key, Record record, int64_t now_ns) except -1:
         cdef tuple route = self.routes[partition], peers = () if self.mixes else route
         cdef Py_ssize_t size = KEY_OVERHEAD + len(key)
-        cdef Page page
+        cdef GarbagePage page
         if route is None or self.size >= self.capacity:
             return 0
         digest, page = record.hash(), self.queued.get(key)
         if page is not None and page.digests[key] == digest:
             return 0
         if (page := self.filling.get(peers)) is None:
-            page = self.filling[peers] = Page()
+            page = self.filling[peers] = GarbagePage()
             page.peers, page.digests, page.partitions, page.begun_ns = peers, {}, {}, now_ns
             size += PAGE_OVERHEAD
         self.queued[key], page.digests[key] = page, digest
@@ -154,11 +154,11 @@ cdef class PageQueue:
         self.filling = {}
         return True
 
-    def is_current(self, Page page not None):
+    def is_current(self, GarbagePage page not None):
         """Whether the keys of a page still have the same replicas."""
         return all(self.routes[partition] == route for partition, route in page.partitions.items())
 
-    def release(self, Page page not None):
+    def release(self, GarbagePage page not None):
         """Forget a page that was taken from `ready`."""
         for key in page.digests:
             if self.queued.get(key) is page:

@@ -9,7 +9,7 @@ from dynafast._ext.wire.connection cimport Connection, Options
 
 
 @cython.final
-cdef class Write:
+cdef class WriteRequest:
     cdef Connection conn
     cdef uint64_t id                # of the request on `conn`
     cdef bytes key
@@ -26,7 +26,7 @@ cdef class Write:
     cdef uint64_t least_epoch       # the GC epoch that has outdated its last `Inquiry`; 0: none has
 
 
-cdef Write new_write(
+cdef WriteRequest new_write(
     Connection conn, uint64_t id, bytes key, bytes value, bytes context, const uint8_t *write_id, const Options *options
 )
-cdef Py_ssize_t size_of(Write write) noexcept
+cdef Py_ssize_t size_of(WriteRequest write) noexcept

@@ -11,14 +11,14 @@ from dynafast._ext.wire.connection cimport Connection, Options
 
 @cython.final
 @cython.freelist(256)
-cdef class Write:
+cdef class WriteRequest:
     """The fields of a request, and what it keeps when it starts again at `RequestTable.begin_put`."""
 
 
-cdef Write new_write(
+cdef WriteRequest new_write(
     Connection conn, uint64_t id, bytes key, bytes value, bytes context, const uint8_t *write_id, const Options *options
 ):
-    cdef Write write = Write.__new__(Write)
+    cdef WriteRequest write = WriteRequest.__new__(WriteRequest)
     write.conn = conn
     write.id = id
     write.key = key
@@ -29,7 +29,7 @@ cdef Write new_write(
     return write
 
 
-cdef Py_ssize_t size_of(Write write) noexcept:
+cdef Py_ssize_t size_of(WriteRequest write) noexcept:
     """Return the bytes of key, value and context."""
     cdef Py_ssize_t size = PyBytes_GET_SIZE(write.key)
     if write.value is not None:

@@ -6,14 +6,14 @@ from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.storage.lookup import Lookup
 from dynafast.errors import StoreError
 
-__all__ = ["JOIN_S", "THREADS", "THREADS_MAX", "Reader"]
+__all__ = ["JOIN_S", "THREADS", "THREADS_MAX", "ReaderPool"]
 
 THREADS: int
 THREADS_MAX: int
 JOIN_S: float
 
 @final
-class Reader:
+class ReaderPool:
     def __init__(
         self, get_many: Callable[[Sequence[bytes]], list[bytes | StoreError | None]], lookup: Lookup | None = None
     ) -> None: ...

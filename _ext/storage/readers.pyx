@@ -30,10 +30,10 @@ CACHED_S = 0.00005                  # if keys take less on average, most of them
 OVERLAP_KEYS = 4                    # with so many in flight, threads are faster than the event loop alone
 JOIN_S = 10.0
 
-__all__ = ["JOIN_S", "THREADS", "THREADS_MAX", "Reader"]
+__all__ = ["JOIN_S", "THREADS", "THREADS_MAX", "ReaderPool"]
 
 
-cdef class Reader:
+cdef class ReaderPool:
     """Reads records for a node, with the method *get_many* of its store.
 
     *lookup* is the store's `Lookup`, which decides when threads read. Without it, they go by their own timing.

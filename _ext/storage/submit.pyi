@@ -3,10 +3,10 @@ from collections.abc import Callable
 from rocksdict import ColumnFamily, Rdict, WriteBatch
 from typing_extensions import disjoint_base
 
-from dynafast._ext.storage.syncer import LogFlusher
+from dynafast._ext.storage.syncer import WalSyncer
 from dynafast.storage.interface import Family, Journal
 
-__all__ = ["Committer", "StoreFlusher"]
+__all__ = ["Committer", "StoreSyncer"]
 
 @disjoint_base
 class Committer:
@@ -27,8 +27,8 @@ class Committer:
     ) -> int: ...
 
 @disjoint_base
-class StoreFlusher:
-    def __init__(self, store: Committer, logs: LogFlusher) -> None: ...
+class StoreSyncer:
+    def __init__(self, store: Committer, logs: WalSyncer) -> None: ...
     @property
     def done(self) -> int: ...
     def begin(self) -> None: ...

@@ -14,7 +14,7 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.checksum cimport SEAL_BYTES
 
-__all__ = ["Committer", "StoreFlusher"]
+__all__ = ["Committer", "StoreSyncer"]
 
 cdef object _OBJECTS = Family.OBJECTS
 cdef object _MERKLE = Family.MERKLE
@@ -138,8 +138,8 @@ cdef inline Py_ssize_t _size(bytes key, bytes sealed) noexcept:
     return PyBytes_GET_SIZE(key) + PyBytes_GET_SIZE(sealed) - SEAL_BYTES
 
 
-cdef class StoreFlusher:
-    """A `Flusher` that syncs *store* through the thread of its `LogFlusher`, *logs*."""
+cdef class StoreSyncer:
+    """A `Syncer` that syncs *store* through the thread of its `WalSyncer`, *logs*."""
 
     cdef Committer store
     cdef object logs
@@ -153,17 +153,17 @@ cdef class StoreFlusher:
         logs.start()                    # the thread also watches the logs of an idle store
 
     def begin(self):
-        """See `Flusher`."""
+        """See `Syncer`."""
         self.covered_bytes = self.store.accepted_bytes
         self.logs.accepted(self.store.sequence)
         self.logs.begin()
 
     def accepted(self):
-        """See `Flusher`."""
+        """See `Syncer`."""
         self.logs.accepted(self.store.sequence)
 
     def end(self):
-        """See `Flusher`."""
+        """See `Syncer`."""
         if self.logs.in_doubt and not self.store._is_findable():
             self.store._finish_sync(self.logs.end, self.store.synced_bytes)     # this sync covers nothing new
         else:
@@ -171,5 +171,5 @@ cdef class StoreFlusher:
         return self.covered
 
     def close(self):
-        """See `Flusher`."""
+        """See `Syncer`."""
         self.logs.stop()

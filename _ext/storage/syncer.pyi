@@ -1,12 +1,12 @@
 from os import PathLike
 from typing import final
 
-__all__ = ["LogFlusher"]
+__all__ = ["WalSyncer"]
 
 JOIN_S: float
 
 @final
-class LogFlusher:
+class WalSyncer:
     def __init__(self, folder: str | PathLike[str]) -> None: ...
     @property
     def done(self) -> int: ...

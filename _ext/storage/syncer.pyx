@@ -177,7 +177,7 @@ cdef enum:
 
 JOIN_S = 60.0                       # an fdatasync that takes longer does not keep the process from ending
 
-__all__ = ["LogFlusher"]
+__all__ = ["WalSyncer"]
 
 
 cdef struct Log:
@@ -192,7 +192,7 @@ cdef struct Log:
 cdef struct Logs:
     int folder
     const char *path                # of the folder, as a restart would look for it
-    int64_t doubt                   # see `LogFlusher.take_doubt`; atomic, since the owner does not take the mutex
+    int64_t doubt                   # see `WalSyncer.take_doubt`; atomic, since the owner does not take the mutex
     int64_t examined_s              # when the beginning of each log was last read
     int watch                       # descriptor of inotify; -1: there is none
     bint unread                     # the folder may have other logs than `held`
@@ -445,7 +445,7 @@ cdef void *_run(void *argument) noexcept nogil:
             _turn(shared, _look)
 
 
-cdef class LogFlusher:
+cdef class WalSyncer:
     """Syncs the logs in a folder: in the caller's thread (`sync`), or in a thread of its own (`begin` and `end`).
 
     Args:

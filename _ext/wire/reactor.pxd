@@ -20,7 +20,7 @@ cdef class Listener(Watched):
     cdef object accepted            # then called with the socket's descriptor and that connection
 
 
-cdef class FlushEnd(Watched):
+cdef class SyncEnd(Watched):
     """A descriptor that is readable once a flush has ended."""
     cdef object done
 
@@ -62,7 +62,7 @@ cdef class Reactor:
     cdef Py_ssize_t reserved        # further ones, which peers may open
     cdef Py_ssize_t refused         # connections closed so, or put off for lack of descriptors, since `take_refused`
     cdef list listeners
-    cdef FlushEnd flush_end
+    cdef SyncEnd flush_end
     cdef object read                # called while requests wait for records on the disk
     cdef ReadEnd read_end
     cdef object go_on               # called after a gap, see `dynafast.core.node`

@@ -4,7 +4,7 @@ from typing import final
 from typing_extensions import disjoint_base
 
 from dynafast._ext.wire.connection import Connection, Handler
-from dynafast.storage.syncer import Flusher
+from dynafast.storage.syncer import Syncer
 from dynafast.storage.throttle import Throttle
 
 __all__ = ["Reactor"]
@@ -16,7 +16,7 @@ class Watched: ...
 class Listener(Watched): ...
 
 @final
-class FlushEnd(Watched): ...
+class SyncEnd(Watched): ...
 
 @final
 class ReadEnd(Watched): ...
@@ -33,7 +33,7 @@ class Reactor:
         *,
         most: int,
         reserved: int,
-        flusher: Flusher,
+        flusher: Syncer,
         flushed: Callable[[int], None],
         read: Callable[[], None],
         read_fd: int,

@@ -156,7 +156,7 @@ cdef class Listener(Watched):
         return 0
 
 
-cdef class FlushEnd(Watched):
+cdef class SyncEnd(Watched):
 
     cdef int ready(self, uint32_t events) except -1:
         self.home.flushing = False
@@ -337,7 +337,7 @@ cdef class Reactor:
         handler: the node's request path. The reactor tells it the time, and asks what to send and whether to flush.
         most: how many connections clients may open.
         reserved: how many more the node takes, which may turn out to be from peers.
-        flusher: a `dynafast.storage.syncer.Flusher`; the caller closes it.
+        flusher: a `dynafast.storage.syncer.Syncer`; the caller closes it.
         flushed: called with the sequence number that a sync has made durable.
         read: called while requests wait for records on the disk that no thread is reading yet.
         read_fd: a descriptor that is readable when threads have read records; the caller closes it.
@@ -358,7 +358,7 @@ cdef class Reactor:
         self, Handler handler not None, *, Py_ssize_t most, Py_ssize_t reserved, flusher not None, flushed not None,
         read not None, int read_fd, arrived not None, go_on not None, int gap_ms, throttle not None,
     ):
-        cdef FlushEnd flush_end = FlushEnd()
+        cdef SyncEnd flush_end = SyncEnd()
         cdef ReadEnd read_end = ReadEnd()
         self.handler = handler
         self.most = most

@@ -88,7 +88,7 @@ cdef class RespConnection(Connection):
     cdef uint64_t time              # the latest timestamp in responses of other coordinators
     cdef CommandReader reader
     cdef Buffer rest                # input that is not handled yet
-    cdef Batch batch                # the last command, while some of its requests are not sent yet
+    cdef MultiKeyCommand batch                # the last command, while some of its requests are not sent yet
     cdef Procedure delayed          # the next command, which must wait for earlier ones
     cdef bint barred                # a command is in flight for which all later ones wait
     cdef uint64_t fence             # new commands wait until all before this one have their replies

@@ -130,7 +130,7 @@ cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
 
 
 @cython.final
-cdef class Batch(Composite):
+cdef class MultiKeyCommand(Composite):
     """One command on several keys: one request for each key, and one reply."""
 
     cdef Direct direct
@@ -144,7 +144,7 @@ cdef class Batch(Composite):
 
 
 cdef int _begin_batch(RespConnection conn, Direct direct) except -1:
-    cdef Batch batch = Batch.__new__(Batch)
+    cdef MultiKeyCommand batch = MultiKeyCommand.__new__(MultiKeyCommand)
     cdef Py_ssize_t count = conn.reader.count, i
     cdef dict last = {}
     if direct.reads:
@@ -169,7 +169,7 @@ cdef int _begin_batch(RespConnection conn, Direct direct) except -1:
 
 cdef bint _continue_batch(RespConnection conn) except -1:
     """Send the requests of the present batch as far as the connection's limits allow; return whether all are sent."""
-    cdef Batch batch = conn.batch
+    cdef MultiKeyCommand batch = conn.batch
     cdef Direct direct = batch.direct
     cdef Py_ssize_t i
     cdef KeyRequest request
@@ -191,7 +191,7 @@ cdef bint _continue_batch(RespConnection conn) except -1:
 
 cdef int _on_batch_reply(RespConnection conn, uint64_t id, object reply) except -1:
     """Take the reply for one key. After the last one, finish the command."""
-    cdef Batch batch = conn.objects[id & SLOT_MASK]
+    cdef MultiKeyCommand batch = conn.objects[id & SLOT_MASK]
     cdef Py_ssize_t i = <Py_ssize_t>(id >> INDEX_SHIFT)
     if isinstance(reply, bytes):
         if batch.size <= _VALUES_MAX:
@@ -210,7 +210,7 @@ cdef int _on_batch_reply(RespConnection conn, uint64_t id, object reply) except 
     return 0 if batch.left else _finish_batch(conn, batch)
 
 
-cdef int _finish_batch(RespConnection conn, Batch batch) except -1:
+cdef int _finish_batch(RespConnection conn, MultiKeyCommand batch) except -1:
     cdef Py_ssize_t count = len(batch.keys)
     cdef bytes error = batch.error
     conn.ready_bytes -= batch.size

@@ -19,7 +19,7 @@ cdef enum Kind:                     # of a slot, and what `RespConnection.object
     PLAIN_GET                       # nothing: see `_begin_direct`
     PLAIN_SET                       # likewise
     ONE_KEY                         # a `KeyRequest`
-    BATCH                           # a `Batch`
+    BATCH                           # a `MultiKeyCommand`
     STEPS                           # a `Procedure`
 
 

@@ -44,16 +44,16 @@ def run(listener: Listener, settings: Settings) -> None:
         return
     import trio  # here: it would take memory in every worker
 
-    from dynafast.net.supervisor import COMMAND, Crew, Worker
+    from dynafast.net.supervisor import COMMAND, Supervisor, Worker
 
     ignore_early(settings.certs)
     with tempfile.TemporaryFile() as metrics:
         each = [settings._replace(worker=number, metrics_file=metrics.fileno()) for number in range(settings.workers)]
         workers = [Worker(name=f"gateway-{one.worker}", settings=json.dumps(one, default=str)) for one in each]
-        crew = Crew(workers, settings.certs, command=(*COMMAND, "--gateway"), files=[metrics.fileno()])
-        trio.run(crew.run)
-    if crew.error is not None:
-        raise crew.error
+        supervisor = Supervisor(workers, settings.certs, command=(*COMMAND, "--gateway"), files=[metrics.fileno()])
+        trio.run(supervisor.run)
+    if supervisor.error is not None:
+        raise supervisor.error
 
 
 def run_worker(settings: Settings) -> None:

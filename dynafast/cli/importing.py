@@ -19,7 +19,7 @@ from dynafast.copies.driver import run
 from dynafast.copies.formats import s3, typed
 from dynafast.copies.formats.redis_files import redis_url, serving_advice
 from dynafast.copies.formats.s3 import TableFiles
-from dynafast.copies.formats.source import Source
+from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import DELIMITERS, Table
 from dynafast.copies.importing import Import
 from dynafast.copies.pipeline import OnProgress
@@ -184,10 +184,10 @@ def import_(
     print_import(report, as_json=as_json, only_tables=table_name is not None)
 
 
-def _source(opened: BinaryIO, file: Path, encoding: str | None) -> Source:
+def _source(opened: BinaryIO, file: Path, encoding: str | None) -> SourceFile:
     if not opened.seekable():
         raise click.UsageError(f"{str(file)!r} can be read only once: save it as a file first")
-    return Source(opened, file, encoding)
+    return SourceFile(opened, file, encoding)
 
 
 def _load_table_files(client: Client, files: TableFiles, rate: int | None, progress: OnProgress) -> ImportReport:
@@ -206,7 +206,7 @@ def _refuse_file_options() -> None:
             raise click.UsageError(f"{option.opts[0]} is for files, and does not apply to a Redis URL")
 
 
-def _table(source: Source, kind: str | None, field: str | None, delimiter: str | None) -> Table | None:
+def _table(source: SourceFile, kind: str | None, field: str | None, delimiter: str | None) -> Table | None:
     """Return the table in a text file; None if the file is JSON."""
     kind = kind or ("csv" if delimiter else source.detect_format())
     if kind in ("json", "jsonl"):

@@ -22,7 +22,7 @@ from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_workloads, named_faults
 from dynafast.sim.parallel import in_parallel
-from dynafast.sim.recorder import Film
+from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, play, scenarios
 from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
@@ -177,7 +177,7 @@ def sim(
         ctx.exit(_many(run, seeds, faults, broken, failures, rules=rules, jobs=jobs))
     with contextlib.ExitStack() as stack:
         file = None if trace is None else stack.enter_context(trace.open("w", encoding="utf-8"))
-        film = None if html is None else Film(file)
+        film = None if html is None else Recorder(file)
         result = run(seed, file=file, film=film)
     if rules is not None:
         coverage.save(rules, Counter(result.reached))
@@ -202,7 +202,7 @@ def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any
 
 
 def _show(
-    film: Film | None,
+    film: Recorder | None,
     html: Path | None,
     title: str,
     broken: Iterable[str],
@@ -290,7 +290,7 @@ def _play(names: Sequence[str], broken: frozenset[str], html: Path | None) -> in
     for name in names:
         if html is not None and scenarios()[name].stage.workload == "dynamodb":
             raise click.UsageError(f"--html shows a cluster, and the scenario {name} runs without one")
-        film = None if html is None else Film()
+        film = None if html is None else Recorder()
         violation, digest = play(name, bugs=broken, film=film)
         _show(film, html, f"Scenario {name}", broken, violation, f"dynafast sim --scenario {name}")
         if violation is None:

@@ -26,7 +26,7 @@ from dynafast.errors import AccessDeniedError, DynafastError, ExportFileError, U
 from dynafast.protocol import ATOMIC_PREFIX
 
 
-class _Sink:
+class _ExportFile:
     """A file that is open.
 
     Attributes:
@@ -96,7 +96,7 @@ def export(
 
 
 @contextmanager
-def _lines(path: Path, header: Header, *, marked: bool) -> Iterator[_Sink]:
+def _lines(path: Path, header: Header, *, marked: bool) -> Iterator[_ExportFile]:
     """Write a new file under another name, so that nobody takes an interrupted export for a complete one."""
     if os.path.lexists(path):
         raise FileExistsError
@@ -104,7 +104,7 @@ def _lines(path: Path, header: Header, *, marked: bool) -> Iterator[_Sink]:
     try:
         with open(unfinished, "x", encoding="utf-8", opener=private) as text:
             writer = LineWriter(text, header.cluster, marked=marked)
-            yield (sink := _Sink(lambda rows, _cursor: writer.write(rows), 0, None))
+            yield (sink := _ExportFile(lambda rows, _cursor: writer.write(rows), 0, None))
             writer.finish(has_gaps=sink.has_gaps)
             sync_file(text)
         if os.path.lexists(path):
@@ -115,7 +115,7 @@ def _lines(path: Path, header: Header, *, marked: bool) -> Iterator[_Sink]:
 
 
 @contextmanager
-def _archive(path: Path, header: Header) -> Iterator[_Sink]:
+def _archive(path: Path, header: Header) -> Iterator[_ExportFile]:
     with open(path, "r+b" if path.exists() else "x+b", opener=private) as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -123,10 +123,10 @@ def _archive(path: Path, header: Header) -> Iterator[_Sink]:
             raise ExportFileError("another export is writing this file: wait for it, or name another file") from None
         writer = ArchiveWriter(file)
         if file.seek(0, os.SEEK_END):
-            yield _Sink(writer.write, *_resume(file, header))
+            yield _ExportFile(writer.write, *_resume(file, header))
         else:
             writer.begin(header)
-            yield _Sink(writer.write, 0, None)
+            yield _ExportFile(writer.write, 0, None)
         sync_file(file)
 
 

@@ -12,8 +12,8 @@ from dynafast._ext.keys import item_start
 from dynafast.client.calls import Call
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.formats import lines, typed
-from dynafast.copies.formats.rows import ITEMS_FORMAT, Row, Warnings, check
-from dynafast.copies.formats.source import Source
+from dynafast.copies.formats.rows import ITEMS_FORMAT, TextRow, Warnings, check
+from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Table
 from dynafast.copies.jobs import Job, of_target
 from dynafast.copies.pipeline import Meter, OnProgress, Pages, Progress, copy, paged
@@ -36,7 +36,7 @@ class Import:
         report: what has become of the keys and tables so far.
     """
 
-    source: Source
+    source: SourceFile
     as_new: bool
     timeout_s: float
     rate: float | None
@@ -52,7 +52,7 @@ class Import:
         """Check all of a CSV *table*, or else of a JSON file, and then import it."""
         has_items = (yield from self._status()).get("format", 0) >= ITEMS_FORMAT
 
-        def read(warnings: Warnings) -> Iterator[Row]:
+        def read(warnings: Warnings) -> Iterator[TextRow]:
             for row in self._read_lines(key_field) if table is None else table.rows(warnings):
                 if row.own and key_field is not None and not self.as_new:
                     raise BadRequestError(
@@ -153,7 +153,7 @@ class Import:
         except DynafastError as error:
             self.report.failure = error
 
-    def _read_lines(self, key_field: str | None) -> Iterator[Row]:
+    def _read_lines(self, key_field: str | None) -> Iterator[TextRow]:
         """Yield the rows of a JSON file, and then report whether it is an export that lacks its end."""
         marks = lines.Marks()
         yield from lines.read_rows(self.source, key_field, self._cluster, marks)

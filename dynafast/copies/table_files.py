@@ -10,8 +10,8 @@ from random import SystemRandom
 from typing import Any
 
 from dynafast.copies.formats import s3, typed
-from dynafast.copies.formats.rows import Row, Warnings, check, excerpt, find_name, name_list
-from dynafast.copies.formats.source import Source
+from dynafast.copies.formats.rows import TextRow, Warnings, check, excerpt, find_name, name_list
+from dynafast.copies.formats.source import SourceFile
 from dynafast.dynamodb.data import keys
 from dynafast.dynamodb.data.values import ITEM_MAX, Item, item_size, normal_item
 from dynafast.dynamodb.errors import ApiError
@@ -141,7 +141,7 @@ class TableSource:
             self._done = before = before + size
         reader.finish()
 
-    def _read(self, reader: typed.TypedReader, source: Source) -> Iterator[tuple[int, Any]]:
+    def _read(self, reader: typed.TypedReader, source: SourceFile) -> Iterator[tuple[int, Any]]:
         key, delimiters = self._table.key.names[0], self._asked.delimiters
         if delimiters is not None or typed.is_csv(source, key):
             return reader.csv_items(source, key, self._table.types, delimiters)
@@ -164,14 +164,14 @@ class TableSource:
         """Read everything without writing, and give the warnings. *show* gets the number of items now and then."""
         warnings = Warnings()
 
-        def rows() -> Iterator[Row]:
+        def rows() -> Iterator[TextRow]:
             for line, item in self.items(warnings):
                 attributes = item.attributes
                 for index in self._table.indexes.values():
                     if all(name in attributes for name in index.key.names) and not index.covers(attributes):
                         text = f"the index {index.name} leaves out this item: its index key has the wrong type or size"
                         warnings.add("items that an index leaves out", line, text)
-                yield Row(line, _key_text(self._table, attributes), ())
+                yield TextRow(line, _key_text(self._table, attributes), ())
 
         count = check(rows(), warnings, show)
         for warning in filter(None, [*warnings, self._listing.warning, None if count else "there are no items"]):

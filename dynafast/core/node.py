@@ -45,14 +45,14 @@ from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import Identity, load_clock, save_clock
 from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.cluster.state import ClusterState, Trace
-from dynafast.core.connections.access import Access, Keys
+from dynafast.core.connections.access import Access, Credentials
 from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.connections.links import Links
 from dynafast.core.feed.log import FeedLimits, FeedLog, delete_log
 from dynafast.core.feed.polls import FeedPolls
-from dynafast.core.health.monitor import Health
+from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.membership.gossip import Gossip
-from dynafast.core.membership.incarnations import Starts
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.redis.service import Redis, ScriptRunner
 from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.core.requests.scan import SCAN_PARTITIONS_MAX
@@ -89,7 +89,7 @@ class Node:
         script_runner: runs the scripts of redis clients; None: the node refuses them.
         keys: checks tokens and certificates; None: every caller has all rights.
         seeds: addresses at which to look for members while no member answers at its own address.
-        redis_hosts: see `Health.redis_hosts`.
+        redis_hosts: see `HealthMonitor.redis_hosts`.
         feed: the limits of the change feed's log; None: the node keeps none.
 
     Attributes:
@@ -121,7 +121,7 @@ class Node:
         digest_bytes: int = 0,
         secret: int = 0,
         script_runner: ScriptRunner | None = None,
-        keys: Keys | None = None,
+        keys: Credentials | None = None,
         seeds: Sequence[str] = (),
         redis_hosts: Mapping[str, str] | None = None,
         feed: FeedLimits | None = None,
@@ -182,8 +182,8 @@ class Node:
         self.cluster.start()
         self.runner.start(TASKS)
         self.runner.task(FeedPolls).log = log
-        self._starts, self._gossip = self.runner.task(Starts), self.runner.task(Gossip)
-        self.runner.task(Health).redis_hosts = dict(redis_hosts or {})
+        self._starts, self._gossip = self.runner.task(Incarnations), self.runner.task(Gossip)
+        self.runner.task(HealthMonitor).redis_hosts = dict(redis_hosts or {})
         self._redis_shutdown = self.runner.task(RedisShutdown)
         self.awaits_redis_clients = self._dismissed = False
         self._access = Access(keys)

@@ -1,23 +1,23 @@
 """The background tasks of a node, in the order in which they get their ticks. Add new tasks to `TASKS`."""
 
 from dynafast.core.admin.check import Checks
-from dynafast.core.admin.compaction import StorageAnswers
-from dynafast.core.admin.plan import Plan
-from dynafast.core.admin.status import StatusAnswers
+from dynafast.core.admin.compaction import Compaction
+from dynafast.core.admin.plan import Planner
+from dynafast.core.admin.status import StatusReports
 from dynafast.core.admin.top import Top
 from dynafast.core.admin.usage import Usage
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.connections.closures import Closures
-from dynafast.core.copies.apply import Applying
+from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.copies.standby import Standby
 from dynafast.core.feed.polls import FeedPolls
 from dynafast.core.feed.reads import FeedReads
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.gc.atomic_expiry import AtomicExpiry
 from dynafast.core.gc.backlog import Backlog
-from dynafast.core.gc.barrier import Fences
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.barrier import Barriers
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.gc.sweep import Sweep
@@ -28,14 +28,14 @@ from dynafast.core.health.doubt import Doubt
 from dynafast.core.health.failure_detector import FailureDetector
 from dynafast.core.health.hint_reports import HintReports
 from dynafast.core.health.log_losses import LogLosses
-from dynafast.core.health.monitor import Health
+from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.silence import Silence
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.gossip import Gossip
-from dynafast.core.membership.incarnations import Starts
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.join_server import JoinServer
 from dynafast.core.membership.leave import Leave
-from dynafast.core.membership.member_changes import Changes
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.script_cache import ScriptCache
 from dynafast.core.redis.shutdown import RedisShutdown
@@ -51,12 +51,12 @@ from dynafast.core.requests.ranges import Ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.receiver import Take
-from dynafast.core.transfer.sender import Give
+from dynafast.core.transfer.receiver import TransferReceiver
+from dynafast.core.transfer.sender import TransferSender
 from dynafast.core.transfer.stream import StreamServer
 
 TASKS: tuple[type[BackgroundTask], ...] = (
-    Starts,
+    Incarnations,
     Timekeeper,
     TreeBuilding,
     LeafCutting,
@@ -67,7 +67,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Certificate,
     Closures,
     LogLosses,
-    Health,
+    HealthMonitor,
     HintReports,
     Handover,
     Availability,
@@ -75,28 +75,28 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     JoinServer,
     SyncServer,
     StreamServer,
-    Take,
-    Give,
+    TransferReceiver,
+    TransferSender,
     Claim,
     Drop,
-    Changes,
+    MemberChanges,
     Scans,
     Ranges,
     FeedPolls,
     FeedReads,
     PageReads,
     Standby,
-    Applying,
+    Applier,
     CorruptionRepair,
     FileRepair,
     Offers,
     HintedHandoff,
     AntiEntropy,
-    StorageAnswers,
+    Compaction,
     PageSteps,
     Backlog,
-    Fences,
-    TombstoneCollection,
+    Barriers,
+    KeyCollection,
     PageCollection,
     AtomicExpiry,
     Sweep,
@@ -104,12 +104,12 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Scrub,
     Checks,
     Leave,
-    Plan,
-    StatusAnswers,
+    Planner,
+    StatusReports,
     Top,
     Usage,
     RedisShutdown,
     Channels,
     ScriptCache,
-    Upgrade,
+    FormatSwitch,
 )

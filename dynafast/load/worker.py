@@ -14,7 +14,7 @@ from pathlib import Path
 from pkgutil import resolve_name
 from select import select
 
-from dynafast._ext.load.driver import Driver, clock_ns
+from dynafast._ext.load.driver import LoadDriver, clock_ns
 from dynafast._ext.load.keys import Keys
 from dynafast.load.plan import COUNTERS, STOP, Plan, Report, Totals
 
@@ -52,7 +52,7 @@ class Worker:
             items=workload.items,
             counters=workload.counters,
         )
-        self._driver = Driver(
+        self._driver = LoadDriver(
             resolve_name(target.codec),
             target.nodes,
             greeting=target.greeting,

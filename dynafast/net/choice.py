@@ -4,19 +4,19 @@ import sys
 from collections.abc import Callable
 from typing import Literal
 
-from dynafast._ext.storage.readers import Reader
+from dynafast._ext.storage.readers import ReaderPool
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError
 from dynafast.net.sockets import Sockets
 from dynafast.net.transport import StreamSockets
-from dynafast.storage.syncer import Flusher
+from dynafast.storage.syncer import Syncer
 from dynafast.storage.throttle import Throttle
 
 Kind = Literal["auto", "reactor", "streams"]
 
 
 def make_sockets(
-    kind: Kind, node: Node, turn: Callable[[], None], flusher: Flusher, reader: Reader, throttle: Throttle
+    kind: Kind, node: Node, turn: Callable[[], None], flusher: Syncer, reader: ReaderPool, throttle: Throttle
 ) -> Sockets:
     """Return the sockets of *node*.
 

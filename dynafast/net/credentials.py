@@ -6,13 +6,13 @@ from typing import Protocol
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.access import Pass, Validity
-from dynafast.core.connections.access import Keys
+from dynafast.core.connections.access import Credentials
 from dynafast.security.tls import Tls
 from dynafast.shell.handshakes import Handshake
 
 
-class Credentials(Keys, Protocol):
-    """What a node's process needs of `dynafast.security.credentials.NodeKeys`."""
+class ReloadableCredentials(Credentials, Protocol):
+    """What a node's process needs of `dynafast.security.credentials.NodeCredentials`."""
 
     validity: Validity
     ca_count: int
@@ -30,10 +30,10 @@ class Credentials(Keys, Protocol):
         """Return what the certificate at the other end stands for."""
 
 
-def load_credentials(directory: Path | None, *, trusted: bool) -> Credentials | None:
-    """Return the certificates in *directory*, or None without one. Raises as `NodeKeys` does."""
+def load_credentials(directory: Path | None, *, trusted: bool) -> ReloadableCredentials | None:
+    """Return the certificates in *directory*, or None without one. Raises as `NodeCredentials` does."""
     if directory is None:
         return None
-    from dynafast.security.credentials import NodeKeys
+    from dynafast.security.credentials import NodeCredentials
 
-    return NodeKeys(directory, trusted=trusted)
+    return NodeCredentials(directory, trusted=trusted)

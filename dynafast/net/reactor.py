@@ -13,7 +13,7 @@ from functools import partial
 
 import trio
 
-from dynafast._ext.storage.readers import Reader
+from dynafast._ext.storage.readers import ReaderPool
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.reactor import Reactor
 from dynafast.core.connections.closures import Closures, Limit
@@ -21,7 +21,7 @@ from dynafast.core.node import GAP_MS, Node
 from dynafast.net.sockets import Make, tell_endpoints
 from dynafast.shell.stalling import CHECK_NS, STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX, for_connections
-from dynafast.storage.syncer import Flusher
+from dynafast.storage.syncer import Syncer
 from dynafast.storage.throttle import Throttle
 
 PATIENCE_MS = 10  # the reactor itself waits so long for more events, which is cheaper than a round through trio
@@ -31,7 +31,7 @@ SPARSE_S = 0.02  # after such a silence it does not: the next event is probably 
 class ReactorSockets:
     """See `dynafast.net.sockets.Sockets`."""
 
-    def __init__(self, node: Node, flusher: Flusher, reader: Reader, throttle: Throttle) -> None:
+    def __init__(self, node: Node, flusher: Syncer, reader: ReaderPool, throttle: Throttle) -> None:
         self._flusher = flusher
         self._reader = reader
         self._closures = node.runner.task(Closures)

@@ -19,7 +19,7 @@ from functools import partial
 import structlog
 import trio
 
-from dynafast._ext.storage.readers import Reader
+from dynafast._ext.storage.readers import ReaderPool
 from dynafast._ext.wire.connection import Connection
 from dynafast.address import Address, is_loopback, parse_address
 from dynafast.config import ClusterConfig, Settings, default_name, duration_s
@@ -38,7 +38,7 @@ from dynafast.log_queue import lost_lines
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
 from dynafast.net.connect import connect
-from dynafast.net.credentials import Credentials, load_credentials
+from dynafast.net.credentials import ReloadableCredentials, load_credentials
 from dynafast.net.events import EventLog
 from dynafast.net.health import serve_health
 from dynafast.net.logs import configure_logging
@@ -54,8 +54,8 @@ from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
 from dynafast.shell.handshakes import PAUSE_NS, Handshakes
 from dynafast.shell.sleeping import TICK_NS, Sleep
-from dynafast.shell.sync_interval import FlushInterval
-from dynafast.shell.tick_loop import Duties
+from dynafast.shell.sync_interval import SyncInterval
+from dynafast.shell.tick_loop import TickLoop
 from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_pages
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
@@ -166,7 +166,7 @@ class _Server:
         listener: socket.socket,
         redis: dict[str, socket.socket],
         health: socket.socket | None,
-        keys: Credentials | None,
+        keys: ReloadableCredentials | None,
     ) -> None:
         self._settings = settings
         self._store = store
@@ -187,7 +187,7 @@ class _Server:
         self._sockets: Sockets
         self._handshakes: Handshakes
         self._handshakes_wait = trio.Event()
-        self._duties: Duties
+        self._duties: TickLoop
         self._sleep: Sleep
         self._ticks: Ticks
         self._pacing: Pacing
@@ -208,7 +208,7 @@ class _Server:
         use_huge_pages(self._store.budget.total)  # not earlier: the caches' empty tables would take memory at once
         self._store.sync()  # the node's new entry must be on disk before it tells others of it
         kind, flusher = self._settings.node.sockets, self._store.flusher()
-        reader = Reader(self._store.get_many, self._store.lookup)
+        reader = ReaderPool(self._store.get_many, self._store.lookup)
         self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
         closures = self._node.runner.task(Closures)
         self._handshakes = Handshakes(
@@ -246,10 +246,10 @@ class _Server:
         with trio.open_signal_receiver(*handled(self._settings.node.keys)) as signals:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._sockets.run)
-                self._duties = Duties(
+                self._duties = TickLoop(
                     self._node,
                     uniform=random.uniform,
-                    interval=FlushInterval() if self._settings.node.durability == "interval" else None,
+                    interval=SyncInterval() if self._settings.node.durability == "interval" else None,
                     pump=self._sockets.pump,
                     dial=lambda peer, where: nursery.start_soon(self._dial, peer, where),
                     flush=self._sockets.flush,

@@ -24,7 +24,7 @@ from dynafast.core.membership.join import answer_in, asking, create, enter, hell
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.net.connect import connect, receive
-from dynafast.net.credentials import Credentials
+from dynafast.net.credentials import ReloadableCredentials
 from dynafast.net.names import Names
 from dynafast.protocol import GONE, Op, Status
 from dynafast.shell.joining import PATIENCE_NS, TRY_NS, Seeds
@@ -47,7 +47,7 @@ class Start:
 
 
 async def begin(
-    settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials | None = None
+    settings: Settings, store: Store, *, name: str, address: Address, keys: ReloadableCredentials | None = None
 ) -> Start:
     """Create or enter a cluster, or return to that of the folder.
 
@@ -86,7 +86,7 @@ async def begin(
 
 
 async def create_cluster(
-    settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials | None = None
+    settings: Settings, store: Store, *, name: str, address: Address, keys: ReloadableCredentials | None = None
 ) -> Start:
     """Create a cluster although the node has seeds, unless one of them responds. The arguments are those of `begin`.
 
@@ -103,7 +103,7 @@ async def create_cluster(
     return _create(settings, store, name=name, address=address)
 
 
-async def _is_serving(seed: Address, keys: Credentials | None) -> bool:
+async def _is_serving(seed: Address, keys: ReloadableCredentials | None) -> bool:
     with suppress(OSError, PeerProtocolError):
         with suppress(RefusedError):  # only a running node can refuse
             await _greet(seed, keys)
@@ -111,7 +111,7 @@ async def _is_serving(seed: Address, keys: Credentials | None) -> bool:
     return False
 
 
-async def _greet(seed: Address, keys: Credentials | None) -> dict[str, Any]:
+async def _greet(seed: Address, keys: ReloadableCredentials | None) -> dict[str, Any]:
     """Return the HELLO of *seed*. Raises as `_ask` does."""
     greeting = frame([int(Op.HELLO), 0, {"version": WIRE_VERSION, "role": "client"}])
     return await _ask(seed, greeting, keys, Names(), silence_s=CHECK_S, read=hello_in)
@@ -189,7 +189,7 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
     return Start(identity=known, own=entry, created=False)
 
 
-async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: Credentials | None) -> None:
+async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: ReloadableCredentials | None) -> None:
     """Check that a node which is alone in its cluster is not meant to join another one: it would serve by itself.
 
     Raises:
@@ -212,7 +212,7 @@ async def _join(
     *,
     name: str,
     address: Address,
-    keys: Credentials | None,
+    keys: ReloadableCredentials | None,
 ) -> Start:
     entry = _first_entry(settings, store, name, address)
     replace = settings.node.replace
@@ -262,7 +262,7 @@ def _host_answer_in(message: list[Any]) -> dict[str, Any] | None:
 async def _ask(
     seed: Address,
     request: bytes,
-    keys: Credentials | None,
+    keys: ReloadableCredentials | None,
     names: Names,
     *,
     silence_s: float,

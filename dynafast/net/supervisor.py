@@ -42,7 +42,7 @@ def automatic_count() -> int:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Patience:
+class RestartPolicy:
     """How long the supervisor waits, in seconds, and how often it tries."""
 
     pause_min: float = 0.2  # before the first restart of a worker; each further pause is twice as long
@@ -76,14 +76,14 @@ class Worker:
 _W = TypeVar("_W", bound=Worker)
 
 
-class Crew(Generic[_W]):
+class Supervisor(Generic[_W]):
     """Keeps a process running for each worker.
 
     Args:
         workers: the workers.
         certs: the directory of their certificates, which SIGHUP has them read again; None: they have none.
         command: the command that runs one worker; the worker's name is added to it.
-        patience: how long to wait.
+        policy: how long to wait.
         files: file descriptors that the workers inherit.
 
     Attributes:
@@ -96,12 +96,12 @@ class Crew(Generic[_W]):
         certs: Path | None,
         *,
         command: Sequence[str] = COMMAND,
-        patience: Patience | None = None,
+        policy: RestartPolicy | None = None,
         files: Sequence[int] = (),
     ) -> None:
         self.error: DynafastError | None = None
         self._workers, self._certs, self._command, self._files = workers, certs, tuple(command), files
-        self._patience = patience or Patience()
+        self._policy = policy or RestartPolicy()
         self._stopping = trio.Event()
         self._changed = trio.Event()  # set when a worker becomes ready or ends permanently; then replaced
         self._announced = False
@@ -194,10 +194,10 @@ class Crew(Generic[_W]):
     async def _end_when_told(self, worker: _W, process: trio.Process) -> None:
         await self._stopping.wait()
         process.terminate()
-        with trio.move_on_after(self._patience.stop):
+        with trio.move_on_after(self._policy.stop):
             await process.wait()
             return
-        log.error("worker.killed", worker=worker.name, after_s=self._patience.stop)
+        log.error("worker.killed", worker=worker.name, after_s=self._policy.stop)
         process.kill()
 
     def _hear(self, worker: _W, line: str) -> None:
@@ -238,9 +238,9 @@ class Crew(Generic[_W]):
         if status == USAGE and not worker.ready:
             self._fail(ConfigError(f"worker {worker.name}: {worker.reason or 'exited with status 2'}"))
             return True
-        well = worker.ready_since is not None and trio.current_time() - worker.ready_since > self._patience.quick
+        well = worker.ready_since is not None and trio.current_time() - worker.ready_since > self._policy.quick
         worker.failures = 1 if well else worker.failures + 1
-        if worker.failures >= self._patience.tries and not self._set_aside(worker):
+        if worker.failures >= self._policy.tries and not self._set_aside(worker):
             self._fail(
                 WorkerFailedError(
                     f"worker {worker.name} keeps failing: it exited {worker.failures} times in a row, "
@@ -255,7 +255,7 @@ class Crew(Generic[_W]):
         return False
 
     async def _pause(self, worker: _W, status: int) -> None:
-        pause = Backoff(self._patience.pause_min, self._patience.pause_max).pause(worker.failures - 1)
+        pause = Backoff(self._policy.pause_min, self._policy.pause_max).pause(worker.failures - 1)
         log.error("worker.died", worker=worker.name, how=_ending(worker, status), restart_in_s=pause)
         with trio.move_on_after(pause):
             await self._stopping.wait()

@@ -13,14 +13,14 @@ from contextlib import suppress
 
 import trio
 
-from dynafast._ext.storage.readers import Reader
+from dynafast._ext.storage.readers import ReaderPool
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.node import GAP_MS, Node
 from dynafast.net.sockets import Make, tell_endpoints
 from dynafast.shell.stalling import STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX, for_connections
-from dynafast.storage.syncer import Flusher
+from dynafast.storage.syncer import Syncer
 from dynafast.storage.throttle import Throttle
 
 ACCEPT_PAUSE_S = 0.05
@@ -33,7 +33,7 @@ class StreamSockets:
     """See `dynafast.net.sockets.Sockets`."""
 
     def __init__(
-        self, node: Node, turn: Callable[[], None], flusher: Flusher, reader: Reader, throttle: Throttle
+        self, node: Node, turn: Callable[[], None], flusher: Syncer, reader: ReaderPool, throttle: Throttle
     ) -> None:
         self._node = node
         self._turn = turn

@@ -29,7 +29,7 @@ from dynafast.hosts import worker_index
 from dynafast.net.logs import configure_logging
 from dynafast.net.roster import Member, Roster
 from dynafast.net.signals import ignore_early
-from dynafast.net.supervisor import COMMAND, Crew, Patience, Worker, automatic_count
+from dynafast.net.supervisor import COMMAND, RestartPolicy, Supervisor, Worker, automatic_count
 
 LEFT = "left"  # what a worker prints at its end if its node has left the cluster
 WARNINGS_MAX = 3  # that a worker shows for its neighbours
@@ -51,7 +51,7 @@ def supervise(settings: Settings) -> None:
     configure_logging()
     ignore_early(settings.node.keys)
     roster = open_roster(settings)
-    supervisor = Supervisor(settings, roster, count_workers(settings, roster))
+    supervisor = NodeSupervisor(settings, roster, count_workers(settings, roster))
     with roster.locked():
         trio.run(supervisor.run)
     if supervisor.error is not None:
@@ -134,7 +134,7 @@ class _Node(Worker):
     shown: tuple[str, ...] = ()  # the warnings that its process was last sent
 
 
-class Supervisor(Crew[_Node]):
+class NodeSupervisor(Supervisor[_Node]):
     """Runs the workers of one data folder.
 
     Args:
@@ -142,7 +142,7 @@ class Supervisor(Crew[_Node]):
         roster: the roster of the folder.
         count: the number of workers.
         command: the command that runs one worker; the worker's name is added to it.
-        patience: how long to wait.
+        policy: how long to wait.
     """
 
     def __init__(
@@ -152,7 +152,7 @@ class Supervisor(Crew[_Node]):
         count: int,
         *,
         command: Sequence[str] = COMMAND,
-        patience: Patience | None = None,
+        policy: RestartPolicy | None = None,
     ) -> None:
         self._settings, self._roster = settings, roster
         self._cluster = ""
@@ -164,7 +164,7 @@ class Supervisor(Crew[_Node]):
             _Node(index=index, name=f"{roster.name}-{index}", leads=index in (members or present[:1]))
             for index in present
         ]
-        super().__init__(workers, settings.node.keys, command=command, patience=patience)
+        super().__init__(workers, settings.node.keys, command=command, policy=policy)
         self._skipped = sorted(gone & set(range(count)))
 
     async def run(self) -> None:
@@ -232,7 +232,7 @@ class Supervisor(Crew[_Node]):
         return None
 
     def _hear(self, worker: _Node, line: str) -> None:
-        """See `Crew`. A departure is recorded at once, because the service may be stopping."""
+        """See `Supervisor`. A departure is recorded at once, because the service may be stopping."""
         if line == LEFT:
             worker.left = True
             log.info("worker.left", worker=worker.name)
@@ -263,7 +263,7 @@ class Supervisor(Crew[_Node]):
             warnings = ()
 
     def _set_aside(self, worker: _Node, /) -> bool:
-        """See `Crew`. Restarting the service would not repair a store, and would take the other workers down."""
+        """See `Supervisor`. Restarting the service would not repair a store, and would take the other workers down."""
         others = [other for other in self._workers if other is not worker and other.index in self._roster.members]
         if not worker.why.get("store") or all(other.over or other.set_aside for other in others):
             return False

@@ -29,7 +29,7 @@ NEVER_MS = 2**62
 _LEVELS = {level.name.lower(): level for level in Level if level is not Level.NONE}
 
 
-class NodeKeys:
+class NodeCredentials:
     """The files in *folder*, which ``dynafast keys node`` has made. Raises ConfigError.
 
     Args:

@@ -4,7 +4,7 @@ INTERVAL_NS = 1_000_000_000
 INTERVAL_BYTES = 8 * 1024 * 1024
 
 
-class FlushInterval:
+class SyncInterval:
     """Limits how much a power cut can destroy: the writes of one interval, or fewer if they reach *bytes_max*.
 
     Args:

@@ -4,13 +4,13 @@ from collections.abc import Callable
 
 from dynafast.core.node import Node
 from dynafast.shell.redial import Dialler
-from dynafast.shell.sync_interval import FlushInterval
+from dynafast.shell.sync_interval import SyncInterval
 
 DRAIN_NS = 5_000_000_000  # requests under way have this long to end when the node stops
 LEAVE_NS = 500_000_000  # after that, clients and other nodes have this long to close their connections
 
 
-class Duties:
+class TickLoop:
     """Ticks the core, begins the connections and flushes that are due, and stops the node once it has ended itself.
 
     Args:
@@ -32,7 +32,7 @@ class Duties:
         node: Node,
         *,
         uniform: Callable[[float, float], float],
-        interval: FlushInterval | None,
+        interval: SyncInterval | None,
         pump: Callable[[], None],
         dial: Callable[[bytes, str], None],
         flush: Callable[[], None],

@@ -61,7 +61,7 @@ class _Speaker:
         return self.peers
 
     def task(self, _kind: object) -> "_Speaker":
-        """Stand for the task `Starts` too, which `Gossip` tells that it has heard a peer."""
+        """Stand for the task `Incarnations` too, which `Gossip` tells that it has heard a peer."""
         return self
 
     def heard(self) -> None:

@@ -37,7 +37,7 @@ _SHOWN = re.compile(
 )
 
 
-class Film:
+class Recorder:
     """The film of one run. Pass it to `simulate` or `play`, and call `cut` afterwards.
 
     Args:

@@ -1,7 +1,7 @@
 """Finds all scenarios and injected bugs, plays the former and injects the latter.
 
 A *scenario* is a public function in a module whose name contains ``scenarios``. Its one argument is annotated with
-the class that plays it, such as `Stage`. The *bugs* are in the ``BUGS`` tables of the modules whose name contains
+the class that plays it, such as `ScenarioCluster`. The *bugs* are in the ``BUGS`` tables of the modules whose name contains
 ``bugs``. Both are loaded on first use, and those of the gateway only if the extra ``dynamodb`` is installed.
 """
 
@@ -21,7 +21,7 @@ from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs import wrong
 from dynafast.sim.bugs.patches import ACTIVE, Bug, applied
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.recorder import Film
+from dynafast.sim.recorder import Recorder
 
 HAS_GATEWAY = all(map(find_spec, ("botocore", "lark", "orjson")))
 
@@ -30,7 +30,7 @@ class Scenario(NamedTuple):
     """A scripted run, and the class that plays it. That has a class method ``play`` and names a ``workload``."""
 
     function: Callable[[Any], None]
-    stage: Any
+    cluster_type: Any
 
 
 def _modules(word: str) -> Iterator[ModuleType]:
@@ -52,12 +52,12 @@ def _by_name(pairs: Iterable[tuple[str, Any]]) -> dict[str, Any]:
 def scenarios() -> dict[str, Scenario]:
     """Return the scenarios by name, which is that of the function with dashes for underscores."""
     return _by_name(
-        (name.replace("_", "-"), Scenario(function, stage))
+        (name.replace("_", "-"), Scenario(function, cluster_type))
         for module in _modules("scenarios")
         for name, function in vars(module).items()
         if isfunction(function) and function.__module__ == module.__name__ and not name.startswith("_")
-        for stage in function.__annotations__.values()
-        if function.__code__.co_argcount == 1 and hasattr(stage, "play")
+        for cluster_type in function.__annotations__.values()
+        if function.__code__.co_argcount == 1 and hasattr(cluster_type, "play")
     )
 
 
@@ -82,12 +82,12 @@ def injected(names: Iterable[str]) -> Iterator[None]:
         yield
 
 
-def play(name: str, *, bugs: Iterable[str] = (), film: Film | None = None) -> tuple[ViolationError | None, str]:
+def play(name: str, *, bugs: Iterable[str] = (), recorder: Recorder | None = None) -> tuple[ViolationError | None, str]:
     """Play a scenario. Return the violation that ended it, or else None and the digest of the run."""
-    function, stage = scenarios()[name]
+    function, cluster_type = scenarios()[name]
     try:
         with injected(bugs):
-            return None, stage.play(function, film)
+            return None, cluster_type.play(function, recorder)
     except ViolationError as violation:
         return violation, ""
     except InvariantViolation as error:

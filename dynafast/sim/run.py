@@ -35,13 +35,13 @@ from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.joining import Joiner
 from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.options import Options
-from dynafast.sim.recorder import Film
+from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.hot_keys import HotKeys
 from dynafast.sim.workloads.programs import Task
 from dynafast.sim.workloads.redis_users import RedisUsers
-from dynafast.sim.workloads.upgrade import FormatSwitch
+from dynafast.sim.workloads.upgrade import Upgrader
 from dynafast.sim.workloads.visitors import Visitors
 from dynafast.storage.interface import NEW_FORMAT
 
@@ -81,7 +81,7 @@ class Simulation(SimulatedCluster):
         super().__init__(options, world, name)
         self._clients: list[Task] = []
         self._resets_clocks = False  # whether an operator looks for nodes that are ahead
-        self._switch: FormatSwitch | None = None
+        self._switch: Upgrader | None = None
         self._crowds: list[HotKeys | RedisUsers | Visitors] = []  # users with keys and checks of their own
         self.reached: set[str] = set()
 
@@ -158,7 +158,7 @@ class Simulation(SimulatedCluster):
         if not self.options.workloads:  # those account for every key
             AvailabilityWatch(self).watch()
         if self.format < NEW_FORMAT:
-            self._switch = FormatSwitch(self)
+            self._switch = Upgrader(self)
         until_ns = self.world.now + SAFETY_NS
         if self.options.gc_wait_ms and not self.options.workloads:  # those would not pause
             self._run_until(lambda: self.ops >= self.options.ops // 2, SAFETY_NS // 2)
@@ -330,7 +330,7 @@ def simulate(
     workloads: Collection[str] = (),
     bugs: Iterable[str] = (),
     file: IO[str] | None = None,
-    film: Film | None = None,
+    recorder: Recorder | None = None,
 ) -> Result:
     """Run one seed and return how it went.
 
@@ -342,16 +342,16 @@ def simulate(
         workloads: the names of those that run beside the clients.
         bugs: the bugs to inject.
         file: receives the trace.
-        film: records the run, and receives the trace in place of *file*.
+        recorder: records the run, and receives the trace in place of *file*.
     """
-    sink = film or file
+    sink = recorder or file
     world = World(seed, write=None if sink is None else sink.write)
     options = draw(world, nodes=nodes, ops=ops, faults=faults, workloads=workloads)
     for line in options.lines():
         world.trace(f"option {line}")
     sim = Simulation(options, world)
-    if film is not None:
-        film.watch(sim)
+    if recorder is not None:
+        recorder.watch(sim)
     try:
         with watching(sim.reached, once=True), injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
             runs = [stack.enter_context(closing(_workload(name)(sim))) for name in options.workloads]

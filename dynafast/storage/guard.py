@@ -23,7 +23,7 @@ from dynafast.storage.directory import can_open
 from dynafast.storage.locking import sync_directory
 
 if sys.platform == "linux":
-    from dynafast._ext.storage.syncer import LogFlusher
+    from dynafast._ext.storage.syncer import WalSyncer
 
 CHECK_S = 1.0  # between two checks without a doubt, and between two attempts to flush
 REMEMBER_S = 3600.0  # for how long a lost WAL is reported
@@ -51,7 +51,7 @@ class RestartGuard:
     """
 
     def __init__(self, path: Path, database: Database) -> None:
-        self.logs: LogFlusher | None = None
+        self.logs: WalSyncer | None = None
         self.obstacle: str | None = None
         self.rescues = 0
         self._path, self._database = path, database

@@ -17,7 +17,7 @@ from rocksdict import WriteBatch
 
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
 from dynafast._ext.storage.lookup import Lookup
-from dynafast._ext.storage.submit import StoreFlusher
+from dynafast._ext.storage.submit import StoreSyncer
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.budget import Budget
@@ -35,11 +35,11 @@ from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import PLENTY, RESERVE_MAX
 from dynafast.storage.scanning import ScanWaits, read_options, within_position
 from dynafast.storage.space import SpaceGauge
-from dynafast.storage.syncer import Flusher, ThreadFlusher
+from dynafast.storage.syncer import Syncer, ThreadSyncer
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
-    from dynafast._ext.storage.syncer import LogFlusher
+    from dynafast._ext.storage.syncer import WalSyncer
 
 RESERVE_S = 0.25  # between two looks at the disk's free space
 START_BYTES = 256 * 1024  # what a node may write however short of space it is: enough to start and to serve reads
@@ -64,7 +64,7 @@ class RocksStore(Database):
 
     def __init__(self, path: Path, budget: Budget | None = None) -> None:
         super().__init__(path, budget or Budget())
-        self._logs: LogFlusher | None = None  # syncs the logs on Linux; None on other systems
+        self._logs: WalSyncer | None = None  # syncs the logs on Linux; None on other systems
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
         self._scans = ScanWaits()
         self.throttle = Throttle(lambda: self.accepted_bytes)
@@ -85,7 +85,7 @@ class RocksStore(Database):
         self._is_open = True
         try:
             if sys.platform == "linux":
-                self._logs = self._guard.logs = LogFlusher(path)
+                self._logs = self._guard.logs = WalSyncer(path)
             self.boot, self.was_clean = begin(self)
             self.eraser.deletions += self.boot > 1  # something may have been deleted before
         except OSError as error:
@@ -271,9 +271,9 @@ class RocksStore(Database):
         except Exception as error:
             raise store_error(error) from error
 
-    def flusher(self) -> Flusher:
-        """Return a `Flusher` that syncs this store. Close it before the store."""
-        return ThreadFlusher(self.sync) if self._logs is None else StoreFlusher(self, self._logs)
+    def flusher(self) -> Syncer:
+        """Return a `Syncer` that syncs this store. Close it before the store."""
+        return ThreadSyncer(self.sync) if self._logs is None else StoreSyncer(self, self._logs)
 
     def compact(self) -> None:
         """See `Store`."""

@@ -10,7 +10,7 @@ from dynafast.errors import StoreError
 JOIN_S = 60.0
 
 
-class Flusher(Protocol):
+class Syncer(Protocol):
     """A thread that syncs a store whenever it is asked, one sync at a time."""
 
     @property
@@ -37,7 +37,7 @@ class Flusher(Protocol):
         """
 
 
-class ThreadFlusher:
+class ThreadSyncer:
     """Calls the `sync` of any store in a Python thread. This is slow, since the thread needs the interpreter's lock."""
 
     def __init__(self, sync: Callable[[], int]) -> None:
@@ -51,25 +51,25 @@ class ThreadFlusher:
 
     @property
     def done(self) -> int:
-        """See `Flusher`."""
+        """See `Syncer`."""
         return self._near.fileno()
 
     def begin(self) -> None:
-        """See `Flusher`."""
+        """See `Syncer`."""
         self._wanted.release()
 
     def accepted(self) -> None:
-        """See `Flusher`. Nothing is to be done: the store itself knows what it has accepted."""
+        """See `Syncer`. Nothing is to be done: the store itself knows what it has accepted."""
 
     def end(self) -> int:
-        """See `Flusher`."""
+        """See `Syncer`."""
         self._near.recv(1)
         if isinstance(self._result, Exception):
             raise self._result
         return self._result
 
     def close(self) -> None:
-        """See `Flusher`."""
+        """See `Syncer`."""
         self._over = True
         self._wanted.release()
         self._thread.join(JOIN_S)

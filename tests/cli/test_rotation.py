@@ -11,7 +11,7 @@ from dynafast.security import authority as module
 from dynafast.security.authority import AUTHORITY, SECRET, Authority
 from dynafast.security.bundle import read_bundle
 from dynafast.security.certificates import WITHDRAWN
-from dynafast.security.credentials import NodeKeys
+from dynafast.security.credentials import NodeCredentials
 
 
 def test_the_old_ca_is_retired_only_when_everybody_has_a_successor(
@@ -71,7 +71,7 @@ def test_a_lost_ca_is_replaced_as_the_manual_says(tmp_path: Path) -> None:
         bundle.write((lost.folder / AUTHORITY).read_bytes())
     (tmp_path / "new" / WITHDRAWN).write_bytes((lost.folder / WITHDRAWN).read_bytes())
     new = Authority(tmp_path / "new")
-    keys = NodeKeys(new.node("n1"), trusted=False)
+    keys = NodeCredentials(new.node("n1"), trusted=False)
     old_pass, new_pass = keys.read(kept), keys.read(new.token("new", Level.READ))
     assert keys.is_withdrawn(keys.read(revoked).id)
     assert not keys.is_retired(old_pass.issuer)
@@ -88,6 +88,6 @@ def test_a_certificate_lasts_no_longer_than_its_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ca_days: int, days: int
 ) -> None:
     monkeypatch.setattr(module, "AUTHORITY_DAYS", ca_days)
-    validity = NodeKeys(Authority.create(tmp_path).node("n1", days=days), trusted=False).validity
+    validity = NodeCredentials(Authority.create(tmp_path).node("n1", days=days), trusted=False).validity
     assert round((validity.ends_ms - validity.begins_ms) / 86_400_000) == 10
     assert validity.ends_with_ca == (ca_days < days)

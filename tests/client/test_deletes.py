@@ -2,19 +2,19 @@
 
 import pytest
 
-from dynafast.core.formats.stages import Stage as Format
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.stages import FormatStage as Format
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.errors import UnavailableError
-from dynafast.sim.scenarios.cluster import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, FormatStage
 from dynafast.sim.workloads.programs import Program
 
 
 def test_before_format_4_such_a_delete_fails_since_its_tombstone_would_hide_nothing():
-    stage = Stage()
+    stage = FormatStage()
     stage.begin()
     stage.take_down(*stage.holders(KEY))
     for host in stage.sim.running:
-        host.node.runner.task(Upgrade)._enter(Format.ENABLED)
+        host.node.runner.task(FormatSwitch)._enter(Format.ENABLED)
     program, failed = Program(stage.sim, "shop"), {}
     with pytest.raises(UnavailableError, match=r"none of the key's own replicas can be reached$"):
         program.call(lambda call: call.delete(KEY))

@@ -9,13 +9,13 @@ from click.testing import CliRunner
 from dynafast import Client
 from dynafast.cli import data
 from dynafast.errors import BadRequestError, TooLargeError, UnavailableError
-from dynafast.sim.scenarios.cluster import NOTICED_S, Stage
+from dynafast.sim.scenarios.cluster import NOTICED_S, ScenarioCluster
 from dynafast.sim.workloads.programs import Program
 
 
 @pytest.fixture
 def stage():
-    stage = Stage(nodes=3, distance_ms=0)
+    stage = ScenarioCluster(nodes=3, distance_ms=0)
     stage.begin()
     return stage
 

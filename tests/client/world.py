@@ -7,7 +7,7 @@ from enum import Enum, auto
 from random import Random
 from typing import Any
 
-from dynafast._ext.client.core import Close, Core, Open, Wake, Write
+from dynafast._ext.client.core import Close, Core, Open, Send, Wake
 from dynafast._ext.client.exchange import Wait, advance
 from dynafast._ext.client.link import Link
 from dynafast.client.calls import Call, Run
@@ -118,7 +118,7 @@ class World:
             for effect in effects:
                 if isinstance(effect, Open):
                     self._open(effect.link)
-                elif isinstance(effect, Write):
+                elif isinstance(effect, Send):
                     self._write(effect.link)
                 elif isinstance(effect, Close):
                     self._talks.pop(effect.link, None)

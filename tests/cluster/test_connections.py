@@ -14,7 +14,7 @@ from dynafast.address import Address, parse_address
 from dynafast.http.listener import Listener
 from dynafast.keepalive import IDLE_S
 from dynafast.protocol import Op
-from dynafast.security.credentials import NodeKeys
+from dynafast.security.credentials import NodeCredentials
 from dynafast.security.tls import Tls, dialling_context
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
@@ -63,7 +63,7 @@ def test_established_clients_and_peers_come_before_a_storm_of_handshakes(kind: s
         node, token = cluster.nodes[0], cluster.authority.token("shop", Level.READ)
         context = dialling_context(cluster.authority.folder / "authority.crt")
         *storm, steady = [Caller(held, node.address, Tls(context, accepted=False)) for _ in range(STORM + 1)]
-        peer = Caller(held, node.address, NodeKeys(cluster.authority.node("other"), trusted=False).dial())
+        peer = Caller(held, node.address, NodeCredentials(cluster.authority.node("other"), trusted=False).dial())
         steady.send()
         steady.log_in(token)
         node.pause()  # so that everything arrives at once

@@ -11,7 +11,7 @@ import pytest
 from dynafast import BadRequestError, ConfigError
 from dynafast.copies.formats import lines, objects
 from dynafast.copies.formats.rows import Warnings, check
-from dynafast.copies.formats.source import Source
+from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Table
 from dynafast.limits import VALUE_MAX
 
@@ -24,7 +24,7 @@ def read(
     content: str | bytes, *, key: str | None = "id", name: str = "a", encoding: str | None = None
 ) -> tuple[dict[str, str], list[str]]:
     """Check and then read a file, like the command. Return the values by key, and the warnings."""
-    source = Source(io.BytesIO(content.encode() if isinstance(content, str) else content), Path(name), encoding)
+    source = SourceFile(io.BytesIO(content.encode() if isinstance(content, str) else content), Path(name), encoding)
     table = None if key is None or source.detect_format() in ("json", "jsonl") else Table(source, key)
     warnings = Warnings()
     check(table.rows(warnings) if table else lines.read_rows(source, key, "c"), warnings, print)
@@ -195,7 +195,7 @@ def test_json_may_be_cut_into_chunks_anywhere(monkeypatch: pytest.MonkeyPatch) -
 def test_the_check_does_not_keep_the_file_or_its_keys_in_memory(kind: str) -> None:
     keys = [f"{number:01000}" for number in range(5000)]
     content = "id\n" + "\n".join(keys) if kind == "csv" else json.dumps([{"id": key} for key in keys])
-    source = Source(io.BytesIO(content.encode()), Path("a"))
+    source = SourceFile(io.BytesIO(content.encode()), Path("a"))
     rows = Table(source, "id").rows(Warnings()) if kind == "csv" else lines.read_rows(source, "id", "c")
     tracemalloc.start()
     try:

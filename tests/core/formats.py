@@ -5,10 +5,10 @@ A module opts in by importing `each_format`. Formats 2 and 3 write alike, so for
 
 import pytest
 
-from dynafast.core.formats.stages import NEWEST_STAGE, Stage
+from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage
 from tests.core.harness import Cluster
 
-EARLIER = [pytest.param(stage, marks=pytest.mark.slow) for stage in (Stage.OLD, Stage.ENABLED_4)]
+EARLIER = [pytest.param(stage, marks=pytest.mark.slow) for stage in (FormatStage.OLD, FormatStage.ENABLED_4)]
 
 
 @pytest.fixture(autouse=True, params=[NEWEST_STAGE, *EARLIER], ids=lambda stage: f"format-{stage.enabled}")

@@ -21,8 +21,8 @@ from dynafast.core.cluster import placement
 from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity, load_entries, save
 from dynafast.core.cluster.seats import Seat, pack
-from dynafast.core.connections.access import Keys
-from dynafast.core.formats.stages import NEWEST_STAGE, Stage, save_stage
+from dynafast.core.connections.access import Credentials
+from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage, save_stage
 from dynafast.core.node import Node
 from dynafast.core.redis.service import ScriptRunner
 from dynafast.core.requests.home_handover import Tenure
@@ -172,8 +172,8 @@ class Cluster:
         seed: int = 1,
         group: bool = True,
         cache_bytes: int = DEFAULT_CACHE_BYTES,
-        keys: Keys | None = None,
-        stage: Stage | None = None,
+        keys: Credentials | None = None,
+        stage: FormatStage | None = None,
         script_runner: ScriptRunner | None = None,
     ) -> None:
         self.script_runner = script_runner

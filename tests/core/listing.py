@@ -4,7 +4,7 @@ from typing import Any
 
 from dynafast.client.feed.consumer import Consumer
 from dynafast.protocol import Op
-from dynafast.sim.scenarios.feed import FeedStage
+from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Program
 from tests.core.harness import Pipe
 
@@ -12,7 +12,7 @@ KEYS, CURSOR = "keys", "cursor"
 
 
 def filled(nodes, count=300):
-    stage = FeedStage(nodes=nodes, build_count=2)
+    stage = FeedCluster(nodes=nodes, build_count=2)
     stage.begin()
     client = Program(stage.sim, "client")
     keys = [b"key-%d" % number for number in range(count)]

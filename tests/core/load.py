@@ -4,7 +4,7 @@ from typing import Any
 
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Family
 from tests.core.harness import Cluster, Member, Pipe
@@ -92,7 +92,7 @@ def at_rest(cluster: Cluster) -> bool:
     for member in members:
         node = member.node
         if (
-            node.runner.task(Take).figures()["moving"]
+            node.runner.task(TransferReceiver).figures()["moving"]
             or node.runner.task(Drop).figures()["dropping"]
             or node.cluster.given
             or node.cluster.seats.moving

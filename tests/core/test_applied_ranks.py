@@ -5,8 +5,8 @@ import pytest
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of
 from dynafast._ext.states import StatePage
-from dynafast.core.copies.apply import Applying
-from dynafast.core.formats.stages import NEWEST_STAGE, Stage
+from dynafast.core.copies.apply import Applier
+from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage
 from dynafast.protocol import APPENDS, Op
 from dynafast.sim.machines.disk import stored_as
 from tests.core.harness import Cluster
@@ -82,7 +82,7 @@ def test_appended_values_leave_the_ranks_of_earlier_ones_alone():
 
 @each_op
 def test_a_state_in_format_4_keeps_the_floor_in_that_format(op):
-    cluster = started(Stage.ENABLED_4)
+    cluster = started(FormatStage.ENABLED_4)
     rank = now(cluster) + YEAR
     plant(cluster, (rank, rank, 0))
     record = apply(cluster, op, [b"one", b"two"])
@@ -92,7 +92,7 @@ def test_a_state_in_format_4_keeps_the_floor_in_that_format(op):
 
 @each_op
 def test_a_state_in_format_2_has_no_marks(op):
-    cluster = started(Stage.OLD)
+    cluster = started(FormatStage.OLD)
     version = (7, 1, now(cluster) + YEAR, ID, b"old")
     for replica in replicas(cluster):
         replica.merge(stored_as(KEY), Record([version[:3]], [version]))
@@ -100,7 +100,7 @@ def test_a_state_in_format_2_has_no_marks(op):
 
 
 def test_the_context_from_a_seat_of_an_earlier_release_hides_no_rank(monkeypatch):
-    cluster, read = started(), Applying._read
+    cluster, read = started(), Applier._read
     rank = plant_future_overwrite(cluster)
 
     def read_as_before(task, writer, key, *, whole):
@@ -109,7 +109,7 @@ def test_the_context_from_a_seat_of_an_earlier_release_hides_no_rank(monkeypatch
         record = task.cluster.replica.read(key)
         return [task._seats(key), [record.last, *map(list, record.context)]]
 
-    monkeypatch.setattr(Applying, "_read", read_as_before)
+    monkeypatch.setattr(Applier, "_read", read_as_before)
     assert apply(cluster, Op.APPLY, [b"one"]).marks[0][:2] == (rank + 1, rank)
 
 

@@ -8,7 +8,7 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Member, Pipe
 from tests.core.load import Load, at_rest
@@ -101,7 +101,7 @@ def test_a_partition_whose_seat_is_given_to_us_meanwhile_stays(monkeypatch: pyte
     Load(cluster).fill(100)
     holder, partition = moved(cluster)
     giver = next(member for member in cluster.members if member.node.cluster.view.own[partition])
-    dropping, taking = holder.node.runner.task(Drop), holder.node.runner.task(Take)
+    dropping, taking = holder.node.runner.task(Drop), holder.node.runner.task(TransferReceiver)
     drop: Any = dropping._drop
     given: list[Seat] = []
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.core.health.failure_detector import PATIENCE_MAX_NS, PATIENCE_MIN_NS, Watch
+from dynafast.core.health.failure_detector import PATIENCE_MAX_NS, PATIENCE_MIN_NS, PeerWatch
 from tests.core.harness import MS, Cluster, Member
 from tests.core.redis import RedisPipe
 from tests.core.stories import pause, resume, run_ms
@@ -84,7 +84,7 @@ def test_a_slow_node_is_suspected_once_at_most_and_then_known_to_be_slow() -> No
 
 def test_patience_stays_within_its_bounds_whatever_the_answers_took() -> None:
     for took_ns in (1, 5 * MS, 700 * MS, 20_000 * MS):
-        watch = Watch(Cluster(1).members[0].node.cluster.peers[b"".join(Cluster(1).members[0].node.cluster.peers)])
+        watch = PeerWatch(Cluster(1).members[0].node.cluster.peers[b"".join(Cluster(1).members[0].node.cluster.peers)])
         for _ in range(50):
             watch.answered(took_ns)
         assert PATIENCE_MIN_NS <= watch.patience_ns() <= PATIENCE_MAX_NS

@@ -12,7 +12,7 @@ from dynafast.core.repair import anti_entropy
 from dynafast.errors import HintsFullError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.machines.disk import stored_as
-from dynafast.sim.scenarios.cluster import Stage
+from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.storage.memory import MemoryStore
 from dynafast.web.metrics import GAUGES
 from dynafast.wording import garbage_text
@@ -24,7 +24,7 @@ NO_GARBAGE = {"tombstones": 0, "expired": 0, "unswept": 0, "oldest_ms": 0}
 
 
 def started(nodes=3):
-    stage = Stage(nodes=nodes)
+    stage = ScenarioCluster(nodes=nodes)
     stage.begin()
     return stage
 
@@ -96,9 +96,9 @@ def test_one_fence_serves_all_leaders():
     stage = started()
     plant(stage.hosts, 3000)
     for host in stage.hosts:
-        host.node.runner.task(barrier.Fences)._is_leading = True
+        host.node.runner.task(barrier.Barriers)._is_leading = True
     stage.wait(3)
-    stage.hosts[0].node.runner.task(barrier.Fences).begin(0)
+    stage.hosts[0].node.runner.task(barrier.Barriers).begin(0)
     stage.wait(0.19)
     assert [host.disk.usage()[0] for host in stage.hosts] == [0, 0, 0]
 
@@ -122,7 +122,7 @@ def test_a_fence_reports_the_partitions_with_hints_or_more(monkeypatch, seeks, e
     node, record = stage.hosts[0].node, Record().put(actor=1, counter=1, time=1, write_id=W1, value=b"v")
     for partition in (2, 4, 5):
         node.cluster.replica.merge(stored_as(stage.key_in(partition)), record, b"a target")
-    assert node.runner.task(barrier.Fences)._hinted([0, 2, 3, 5, 7]) == expected
+    assert node.runner.task(barrier.Barriers)._hinted([0, 2, 3, 5, 7]) == expected
 
 
 @pytest.mark.parametrize("value", [None, b"short"])
@@ -185,7 +185,7 @@ def test_a_trickle_of_tombstones_shares_pages_and_is_never_overdue(monkeypatch):
 def test_a_page_mixes_partitions_and_gives_each_replica_only_its_own_keys(monkeypatch):
     pages, verify = [], by_page.reaping.verify
     monkeypatch.setattr(by_page.reaping, "verify", lambda *args: pages.append(args[:2]) or verify(*args))
-    stage = Stage(nodes=8, partitions=256)
+    stage = ScenarioCluster(nodes=8, partitions=256)
     stage.begin()
     time = (stage.hosts[0].node.coordinator.time - from_ms(100_000)) & ~0xFFFF
     record = accepted_record(Register(None, end=time, version=time), time + 1)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from dynafast.core.cluster.entries import EARLIER_MAX, Entry, Membership, started_again
 from dynafast.core.cluster.identity import load_entries
 from dynafast.core.membership import incarnations
-from dynafast.core.membership.incarnations import Starts
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, Status
 from tests.core.harness import MS, Cluster, Member, Pipe
@@ -142,7 +142,7 @@ def test_copy_that_meets_its_node_at_the_last_address_ends_and_says_where_it_run
     live = cluster.members[1]
     twin = start_copy(cluster, live, "aside")
     cluster.run_until(lambda: twin.node.ended is not None)
-    assert (twin.node.ended, twin.node.runner.task(Starts).rival) == ("copy", live.name)
+    assert (twin.node.ended, twin.node.runner.task(Incarnations).rival) == ("copy", live.name)
     assert live.up
     assert live.node.ended is None
 

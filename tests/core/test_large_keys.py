@@ -12,7 +12,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece
 from dynafast.core.background.conversation import Conversation, Conversations
 from dynafast.core.repair.sync import Passed, catch_up, push
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.errors import DynafastError
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op, partition_at
 from dynafast.storage.interface import object_key
@@ -114,7 +114,7 @@ def test_the_comparisons_of_a_transfer_cost_what_differs(large: Cluster, *, push
     changed = [stored(20_000), *(object_key(PARTITION << 60 | leaf << 52, b"k") for leaf in range(40 * scattered))]
     for key in changed:
         replica(source).merge(key, record(actor))
-    task, peer = own.node.runner.task(Take), own.node.cluster.peers[other.node.cluster.own.id]
+    task, peer = own.node.runner.task(TransferReceiver), own.node.cluster.peers[other.node.cluster.own.id]
     steps = push(task, peer, PARTITION) if pushes else catch_up(task, peer, PARTITION, Passed())
     cost = measure(large, lambda: converse(own, steps))
     assert replica(target).trees.root(PARTITION) == replica(source).trees.root(PARTITION)

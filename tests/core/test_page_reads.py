@@ -12,7 +12,7 @@ from dynafast.core.copies import page_reads
 from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.feed import reads
 from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts
-from dynafast.sim.scenarios.feed import FeedStage
+from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Program
 from tests.core.listing import filled, pages_of, rows_of
 
@@ -44,7 +44,7 @@ def test_packed_pages_have_the_states_of_the_feed(knows_page):
 
 
 def test_without_page_no_key_is_lost_although_a_listing_takes_several_reads():
-    stage = FeedStage(partitions=4)
+    stage = FeedCluster(partitions=4)
     stage.begin()
     client, keys = Program(stage.sim, "client"), [b"key-%d" % number for number in range(1200)]
     client.call(lambda call: call.apply_pages([StatePage.of_rows((key, 0, 0, 0, [(1, b"", 0)]) for key in keys)]))

@@ -13,7 +13,7 @@ from dynafast.core.copies import apply
 from dynafast.errors import BadRequestError
 from dynafast.protocol import ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
 from dynafast.sim.checks.invariants import merged_record
-from dynafast.sim.scenarios.feed import FeedStage
+from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Program
 
 FAR = 2**61
@@ -31,7 +31,7 @@ ROWS = [
 
 
 def started(nodes=3):
-    stage = FeedStage(nodes=nodes)
+    stage = FeedCluster(nodes=nodes)
     stage.begin()
     return stage, Program(stage.sim, "client")
 

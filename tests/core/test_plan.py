@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from dynafast.protocol import Op
-from dynafast.sim.scenarios.cluster import Stage
+from dynafast.sim.scenarios.cluster import ScenarioCluster
 from tests.core.harness import Cluster
 from tests.core.load import Load, at_rest
 from tests.core.members import plan, seats
@@ -52,7 +52,7 @@ def test_plan_of_a_join_counts_what_the_new_node_gets() -> None:
 
 
 def test_plan_of_a_join_warns_if_the_new_node_makes_its_zone_too_heavy() -> None:
-    stage = Stage(nodes=6, zones=3, partitions=64)
+    stage = ScenarioCluster(nodes=6, zones=3, partitions=64)
     stage.begin()
 
     def planned(**zone: str) -> Any:

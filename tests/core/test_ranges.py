@@ -9,8 +9,8 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.keys import item_key, position_of
 from dynafast.access import Level
-from dynafast.core.formats.stages import Stage
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.stages import FormatStage
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.limits import ITEM_KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op
 from dynafast.storage.interface import Family, object_key
@@ -227,7 +227,7 @@ def test_a_token_covers_the_key_or_under_the_empty_key_the_name() -> None:
 
 
 def test_items_come_with_the_switch_and_a_key_that_looks_like_one_stays_readable_until_then() -> None:
-    cluster = Cluster(3, stage=Stage.OLD)
+    cluster = Cluster(3, stage=FormatStage.OLD)
     pipe, key = cluster.client(0), item_key(b"k", b"name")
     for answer in (write(pipe, b"k", b"a"), write(pipe, b"k", b"a", atomic=True), pipe.ask(Op.RANGE, b"k", None)):
         assert "dynafast upgrade" in answer[3]
@@ -248,8 +248,8 @@ def test_items_come_with_the_switch_and_a_key_that_looks_like_one_stays_readable
 
 
 def test_a_node_that_has_missed_the_rounds_of_the_switch_follows_its_peers() -> None:
-    cluster = Cluster(3, stage=Stage.OLD)
+    cluster = Cluster(3, stage=FormatStage.OLD)
     first = cluster.members[0]
-    first.node.runner.task(Upgrade)._advance(Stage.ENABLED)
+    first.node.runner.task(FormatSwitch)._advance(FormatStage.ENABLED)
     cluster.pump(first)
     assert all(member.node.coordinator.has_items for member in cluster.members)

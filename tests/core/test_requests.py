@@ -10,7 +10,7 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import distinct_seats
 from dynafast.client.calls.keys import CAN_TOUCH
-from dynafast.core.formats.stages import Stage
+from dynafast.core.formats.stages import FormatStage
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, object_key
@@ -328,7 +328,7 @@ def test_a_get_goes_on_to_the_next_replica_and_a_put_only_if_its_client_cannot_r
     cluster.run_until(lambda: not outside.node.busy)
     answers = {answer[1]: answer for answer in client.answers()}
     assert answers[8][0] == Op.FOUND
-    if stamped or cluster.stage < Stage.ENABLED_5:
+    if stamped or cluster.stage < FormatStage.ENABLED_5:
         assert answers[9][CODE] == "uncertain"
     else:
         assert answers[9][0] == Op.WRITTEN
@@ -524,7 +524,7 @@ def test_overwrite_needs_no_context_and_leaves_one_version() -> None:
 
 def test_in_format_2_an_overwrite_is_not_beaten_by_a_newer_version_that_its_coordinator_had_not_seen() -> None:
     """Another replica has a version with a later time: the overwrite covers it and writes again."""
-    cluster = Cluster(3, stage=Stage.OLD)
+    cluster = Cluster(3, stage=FormatStage.OLD)
     first, second, third = holders(cluster, b"k")
     record = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
     for member in (second, third):
@@ -537,7 +537,7 @@ def test_in_format_2_an_overwrite_is_not_beaten_by_a_newer_version_that_its_coor
 
 def test_an_overwrite_is_uncertain_if_replicas_have_a_later_write_that_bypassed_its_home():
     """It is stored by then, and a write that may have been visible never gets another rank."""
-    cluster = Cluster(3, stage=Stage.ENABLED_5)
+    cluster = Cluster(3, stage=FormatStage.ENABLED_5)
     home, *others = holders(cluster, b"k")
     record = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
     for member in others:

@@ -3,7 +3,7 @@
 import pytest
 
 from dynafast.client.calls.keys import CAN_TOUCH
-from dynafast.core.formats.stages import Stage
+from dynafast.core.formats.stages import FormatStage
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe, ask
@@ -34,7 +34,7 @@ def run_only(cluster, half):
         ("SET KEY one", "PERSIST KEY", [b"one"]),
     ],
 )
-@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
 def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, expected, stage):
     cluster = Cluster(4, stage=stage)
     for key in KEYS:
@@ -47,7 +47,7 @@ def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, exp
         assert [row[4] for row in cluster.client(1).ask(Op.GET, key.encode(), {"r": 3})[2]] == expected
 
 
-@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
 def test_a_delete_that_finds_nothing_writes_only_while_a_member_is_unreachable(stage):
     cluster = Cluster(3, stage=stage)
     assert ask(RedisPipe(cluster.members[0]), "DEL missing") == 0
@@ -56,7 +56,7 @@ def test_a_delete_that_finds_nothing_writes_only_while_a_member_is_unreachable(s
     assert cluster.client(0).ask(Op.GET, b"missing", None)[3] is not None
 
 
-@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
 def test_a_coordinator_that_lacks_the_value_reads_it_before_a_touch(stage):
     cluster = Cluster(3, stage=stage)
     one, two, three = holders(cluster, b"k")
@@ -69,7 +69,7 @@ def test_a_coordinator_that_lacks_the_value_reads_it_before_a_touch(stage):
     assert expiry > dot[2]
 
 
-@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
 def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done(stage):
     client = Cluster(3, stage=stage).client(0)
     _, _, dot, _, context, *_ = client.ask(Op.PUT, b"k", b"old", None, b"1" * 16, None)
@@ -88,7 +88,7 @@ def cluster_with_siblings(stage):
     return cluster, cluster.client(0).ask(Op.GET, b"k", None)[3]
 
 
-@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
 def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_delete(stage):
     cluster, context = cluster_with_siblings(stage)
     run_only(cluster, cluster.members[:1])
@@ -101,7 +101,9 @@ def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_de
     assert response[2] == "conflict"
 
 
-@pytest.mark.parametrize(("stage", "expected"), [(Stage.ENABLED_4, [b"b"]), (Stage.ENABLED_5, [b"a", b"b"])])
+@pytest.mark.parametrize(
+    ("stage", "expected"), [(FormatStage.ENABLED_4, [b"b"]), (FormatStage.ENABLED_5, [b"a", b"b"])]
+)
 def test_a_touch_replaces_siblings_only_while_earlier_releases_may_be_members(stage, expected):
     cluster, context = cluster_with_siblings(stage)
     assert cluster.client(1).ask(Op.PUT, b"k", b"b", context, b"1" * 16, TOUCH)[0] == Op.WRITTEN
@@ -124,7 +126,7 @@ def test_a_get_allows_a_touch_only_if_its_value_has_no_live_sibling(options):
     assert allows_touch()
 
 
-@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
 @pytest.mark.parametrize("node", range(4))  # one of them relays
 @pytest.mark.parametrize("values", [[b"b"], [b"a", b"b"]])
 def test_expire_makes_a_new_version_only_of_siblings(stage, node, values):
@@ -140,7 +142,7 @@ def test_expire_makes_a_new_version_only_of_siblings(stage, node, values):
 
 
 def test_records_keep_format_3_until_the_upgrade():
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3, stage=FormatStage.ENABLED)
     pipe, client = RedisPipe(cluster.members[0]), cluster.client(0)
     for context_format in (4, 6):
         assert (ask(pipe, "SET k v"), ask(pipe, "EXPIRE k 60")) == ("OK", 1)

@@ -6,7 +6,7 @@ from typing import Any
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
-from dynafast.core.formats.stages import Stage
+from dynafast.core.formats.stages import FormatStage
 from dynafast.errors import HintsFullError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, object_key
@@ -182,7 +182,7 @@ def test_a_put_overtaken_while_it_is_sent_again_tells_no_context_of_what_it_did_
 
 
 def test_in_format_2_an_overwrite_that_goes_round_again_counts_no_vote_twice() -> None:
-    cluster = Cluster(3, stage=Stage.OLD)
+    cluster = Cluster(3, stage=FormatStage.OLD)
     first, second, third = holders(cluster, b"k")
     late = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
     for member in (second, third):

@@ -3,7 +3,7 @@
 import pytest
 
 from dynafast.core.admin.status import NEARLY_FULL
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.load import at_rest, check_nothing_left_over, check_nothing_lost
@@ -25,7 +25,7 @@ def with_disks(growth):
 
 
 def is_paused(member):
-    return bool((member.node.runner.task(Take).figures()["streaming"] or {}).get("paused"))
+    return bool((member.node.runner.task(TransferReceiver).figures()["streaming"] or {}).get("paused"))
 
 
 def test_a_change_that_just_fits_never_pauses():

@@ -10,8 +10,8 @@ from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.conversation import Rest, Sleep
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.sync import TRIES_MAX, Passed
-from dynafast.core.transfer.progress import Progress
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.progress import TransferProgress
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.core.transfer.stream import stream
 from dynafast.errors import PeerProtocolError, RefusedError
 from dynafast.protocol import Op
@@ -59,7 +59,7 @@ def begin() -> tuple[ClusterState, Any]:
     node = cluster.members[0].node
     node.runner.build_count = 1
     peer = node.cluster.linked_peers()[0]
-    steps = stream(node.runner.task(Take), peer, 0, b"", Passed(), lambda _cursor: None)
+    steps = stream(node.runner.task(TransferReceiver), peer, 0, b"", Passed(), lambda _cursor: None)
     assert next(steps).op is Op.STREAM
     return node.cluster, steps
 
@@ -109,7 +109,7 @@ def test_malformed_answer_ends_the_stream(answer: object) -> None:
 
 
 def test_progress_estimates_what_is_left_from_what_has_arrived() -> None:
-    progress = Progress()
+    progress = TransferProgress()
 
     def text(left: float, second: int) -> str | None:
         return streaming_text({"streaming": progress.figures(left, second * SECOND)})

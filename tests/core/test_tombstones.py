@@ -10,7 +10,7 @@ from dynafast._ext.codec import dumps
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.gc import by_key as rounds
-from dynafast.core.gc.by_key import TombstoneCollection, plan
+from dynafast.core.gc.by_key import KeyCollection, plan
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.gc.epochs import view_hash
 from dynafast.core.repair.anti_entropy import AntiEntropy
@@ -427,9 +427,7 @@ def values_of(member: Member) -> set[bytes | None]:
 def _exchange(source: Member, to: Member) -> None:
     """What anti-entropy does with a record that one replica has and another lacks."""
     record = source.node.cluster.replica.read(KEY)
-    if record is not None and not to.node.runner.task(TombstoneCollection).reaped(
-        source.node.cluster.own.id, KEY, record
-    ):
+    if record is not None and not to.node.runner.task(KeyCollection).reaped(source.node.cluster.own.id, KEY, record):
         to.node.cluster.replica.merge(KEY, record)
 
 
@@ -450,8 +448,8 @@ def test_a_replica_that_missed_the_end_of_a_round_is_told_when_it_shows_the_tomb
     cluster.run_until(lambda: nowhere(cluster))
     third.node.cluster.replica.merge(KEY, tombstone)  # as if it had not heard
     cluster.enter(second)
-    assert second.node.runner.task(TombstoneCollection).reaped(third.node.cluster.own.id, KEY, tombstone)
-    assert not second.node.runner.task(TombstoneCollection).reaped(third.node.cluster.own.id, KEY, records(1)[0])
+    assert second.node.runner.task(KeyCollection).reaped(third.node.cluster.own.id, KEY, tombstone)
+    assert not second.node.runner.task(KeyCollection).reaped(third.node.cluster.own.id, KEY, records(1)[0])
     cluster.run_until(lambda: nowhere(cluster), limit_ms=500)
     answer = _as_peer(cluster, third, first, _store_frame(b"k", tombstone, number=third.node.cluster.replica.round))
     assert answer[CODE] == "reaped"

@@ -38,7 +38,7 @@ class Site:
     def serve(self, client, *, tls=False, run=uvloop.run):
         async def main():
             self.loop = asyncio.get_running_loop()
-            protocol = partial(connections.Connection, slow_echo, self.connections)
+            protocol = partial(connections.HttpConnection, slow_echo, self.connections)
             async with await self.loop.create_server(protocol, sock=listener.socket, ssl=listener.tls()):
                 result = await asyncio.to_thread(client)
                 await wait_until_empty(self.connections, 20)

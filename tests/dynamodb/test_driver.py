@@ -204,7 +204,7 @@ def test_a_request_that_takes_too_long_fails(monkeypatch: pytest.MonkeyPatch) ->
 async def connected(handle):
     """Serve a handler, and yield the streams of one connection."""
     loop = asyncio.get_running_loop()
-    async with await loop.create_server(lambda: connections.Connection(handle, set()), "127.0.0.1", 0) as server:
+    async with await loop.create_server(lambda: connections.HttpConnection(handle, set()), "127.0.0.1", 0) as server:
         reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
         async with asyncio.timeout(20):
             yield reader, writer

@@ -9,7 +9,7 @@ import pytest
 from dynafast.dynamodb.data import numbers
 from dynafast.dynamodb.data.values import value_size
 from dynafast.dynamodb.errors import ValidationError
-from dynafast.dynamodb.expressions.updates import Update
+from dynafast.dynamodb.expressions.updates import UpdateExpression
 from tests.dynamodb import generator
 from tests.dynamodb.service import Json, Service, item, placeholders
 
@@ -121,7 +121,7 @@ def test_an_update_that_multiplies_a_value_is_refused_before_it_is_built(express
     service = Service()
     service.call("PutItem", Item=KEY | item(l=["x"] * 50_000))
     with pytest.MonkeyPatch.context() as patch:
-        patch.delattr(Update, "_update_map")
+        patch.delattr(UpdateExpression, "_update_map")
         assert service.refusal("UpdateItem", Key=KEY, UpdateExpression=expression).startswith("Item size to update")
 
 

@@ -4,7 +4,7 @@ import cbor2
 import pytest
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.formats.stages import NEWEST_STAGE, Stage
+from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage
 from tests.core.harness import Cluster, framed
 from tests.ext.leaks import assert_no_leak, settle_cluster
 
@@ -35,8 +35,8 @@ def requests(key: bytes) -> bytes:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("stage", [NEWEST_STAGE, Stage.OLD], ids=lambda stage: f"format-{stage.enabled}")
-def test_requests_of_every_kind_leak_nothing(stage: Stage) -> None:
+@pytest.mark.parametrize("stage", [NEWEST_STAGE, FormatStage.OLD], ids=lambda stage: f"format-{stage.enabled}")
+def test_requests_of_every_kind_leak_nothing(stage: FormatStage) -> None:
     """Counted by frames: a client's request makes about three more between the nodes. Clients come and go."""
     cluster = Cluster(3, partitions=8, stage=stage)
     frames = [requests(key) for key in KEYS]

@@ -11,13 +11,13 @@ from typing import Any
 import cbor2
 import trio
 
-from dynafast._ext.storage.readers import Reader
+from dynafast._ext.storage.readers import ReaderPool
 from dynafast.errors import StoreError
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import Kind, make_sockets
 from dynafast.net.sockets import Sockets
 from dynafast.protocol import Op
-from dynafast.storage.syncer import ThreadFlusher
+from dynafast.storage.syncer import ThreadSyncer
 from dynafast.storage.throttle import Throttle
 from tests.core.harness import Cluster, Member, framed
 
@@ -53,10 +53,10 @@ class Server:
         self.before_sync: Callable[[], None] = lambda: None
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.listener.setblocking(False)
-        self.reader = Reader(self._get_many)
+        self.reader = ReaderPool(self._get_many)
         self.throttle = Throttle(lambda: self.store._accepted_bytes)
         self.sockets: Sockets = make_sockets(
-            kind, self.node, self._turn, ThreadFlusher(self._sync), self.reader, self.throttle
+            kind, self.node, self._turn, ThreadSyncer(self._sync), self.reader, self.throttle
         )
         self.sockets.listen(self.listener, self.node.accept)
 

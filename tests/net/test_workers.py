@@ -14,10 +14,10 @@ from dynafast.config import Settings, load
 from dynafast.errors import ConfigError, RefusedError, StoreFormatError, WorkerFailedError
 from dynafast.net.creation import initialise
 from dynafast.net.roster import FILE, Member, Roster, refuse_workers_folder
-from dynafast.net.workers import Patience, Supervisor, count_workers, open_roster, supervise
+from dynafast.net.workers import NodeSupervisor, RestartPolicy, count_workers, open_roster, supervise
 
 DEADLINE_S = 20.0
-PATIENCE = Patience(pause_min=0.01, pause_max=0.02, tries=3, stop=DEADLINE_S)
+POLICY = RestartPolicy(pause_min=0.01, pause_max=0.02, tries=3, stop=DEADLINE_S)
 
 # Argument 1: what each worker does in its first process, its second, ..., the last for ever. It keeps what it was told.
 FAKE = """
@@ -67,16 +67,16 @@ def settings(folder: Path, **flags: object) -> Settings:
 
 
 def supervisor(
-    turns: dict[str, list[str]], folder: Path, *, patience: Patience = PATIENCE, **flags: object
-) -> Supervisor:
+    turns: dict[str, list[str]], folder: Path, *, policy: RestartPolicy = POLICY, **flags: object
+) -> NodeSupervisor:
     """Return a supervisor of as many workers as *turns* has."""
     wanted = settings(folder, **{"workers": str(len(turns)), **flags})
     roster = open_roster(wanted)
     command = (sys.executable, "-I", "-S", "-c", FAKE, json.dumps(turns))
-    return Supervisor(wanted, roster, count_workers(wanted, roster), command=command, patience=patience)
+    return NodeSupervisor(wanted, roster, count_workers(wanted, roster), command=command, policy=policy)
 
 
-def run(supervisor: Supervisor, until: Callable[[], bool] | None = None) -> None:
+def run(supervisor: NodeSupervisor, until: Callable[[], bool] | None = None) -> None:
     """Run until it ends by itself, or until a condition holds; then stop it."""
 
     async def main() -> None:
@@ -208,9 +208,9 @@ def test_a_worker_that_ends_again_and_again_stops_all(tmp_path: Path, turn: str,
 
 def test_failures_long_apart_are_not_counted_together(tmp_path: Path) -> None:
     """With no time to be waited for, every worker that was ready has been started well."""
-    patience = Patience(pause_min=0.01, tries=2, quick=0.0)
+    policy = RestartPolicy(pause_min=0.01, tries=2, quick=0.0)
     crew = supervisor(
-        {"w-0": ["ready wait"], "w-1": [*["ready killed"] * 4, "ready signal wait"]}, tmp_path, patience=patience
+        {"w-0": ["ready wait"], "w-1": [*["ready killed"] * 4, "ready signal wait"]}, tmp_path, policy=policy
     )
     run(crew)
     assert crew.error is None
@@ -260,8 +260,8 @@ def test_a_bad_setting_at_the_start_stops_all_at_once(tmp_path: Path) -> None:
 
 
 def test_a_worker_that_does_not_stop_in_time_is_killed(tmp_path: Path) -> None:
-    patience = Patience(stop=0.05)
-    crew = supervisor({"w-0": ["deaf ready signal wait wait"], "w-1": ["wait"]}, tmp_path, patience=patience)
+    policy = RestartPolicy(stop=0.05)
+    crew = supervisor({"w-0": ["deaf ready signal wait wait"], "w-1": ["wait"]}, tmp_path, policy=policy)
     run(crew)
     assert str(crew.error) == "worker w-0 did not stop cleanly: it exited by SIGKILL"
 

@@ -15,7 +15,7 @@ from dynafast.backoff import Backoff
 from dynafast.copies.redis import source, values
 from dynafast.copies.redis.server import Server
 from dynafast.copies.redis.source import RedisSource
-from dynafast.copies.redis.values import Entry
+from dynafast.copies.redis.values import RedisEntry
 from tests.cluster.load import eventually
 from tests.redis.sources import connect, fill, free_port, replace_reply, server
 
@@ -37,8 +37,8 @@ def as_user(url: str, *rights: str) -> str:
 def read(url: str) -> tuple[dict[bytes, bytes], set[bytes]]:
     """Return the values that can move, and the keys that cannot."""
     found = list(RedisSource(url, timeout=60).read())
-    entries = {one.key: one.data for one in found if isinstance(one, Entry)}
-    return entries, {one.key for one in found if not isinstance(one, Entry)}
+    entries = {one.key: one.data for one in found if isinstance(one, RedisEntry)}
+    return entries, {one.key for one in found if not isinstance(one, RedisEntry)}
 
 
 # ---- large keys

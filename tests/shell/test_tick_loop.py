@@ -1,19 +1,19 @@
 """What a process does for its node at each tick, and how it ends."""
 
 from dynafast.protocol import Op
-from dynafast.shell.sync_interval import FlushInterval
-from dynafast.shell.tick_loop import DRAIN_NS, LEAVE_NS, Duties
+from dynafast.shell.sync_interval import SyncInterval
+from dynafast.shell.tick_loop import DRAIN_NS, LEAVE_NS, TickLoop
 from tests.core.harness import Cluster, Link, Member, Pipe
 
 
 class Shell:
     """Does the duties for one node, and notes what it was asked for."""
 
-    def __init__(self, cluster: Cluster, member: Member, *, interval: FlushInterval | None = None) -> None:
+    def __init__(self, cluster: Cluster, member: Member, *, interval: SyncInterval | None = None) -> None:
         self.cluster = cluster
         self.member = member
         self.asked: list[str] = []
-        self.duties = Duties(
+        self.duties = TickLoop(
             member.node,
             uniform=lambda low, _high: low,
             interval=interval,
@@ -62,7 +62,7 @@ def test_unsynced_writes_are_flushed_in_durability_interval_alone() -> None:
     member = cluster.members[0]
     member.flushing = False
     assert cluster.client(0).ask(Op.PUT, b"key", b"value", None, bytes(16), {})[0] == Op.WRITTEN
-    group, interval = Shell(cluster, member), Shell(cluster, member, interval=FlushInterval())
+    group, interval = Shell(cluster, member), Shell(cluster, member, interval=SyncInterval())
     group.tick()
     interval.tick()
     assert (group.asked, interval.asked) == ([], ["flush"])

@@ -5,7 +5,7 @@ import pytest
 from dynafast._ext.clock import from_ms
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import told
-from dynafast.sim.scenarios.cluster import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 
 
 def stamp(host, ahead_ms=0):
@@ -15,7 +15,7 @@ def stamp(host, ahead_ms=0):
 
 @pytest.mark.parametrize("coordinator", range(3))
 def test_a_put_after_an_overwrite_from_the_future_is_not_lost_unseen(coordinator):
-    stage = Stage(nodes=3)
+    stage = ScenarioCluster(nodes=3)
     stage.begin()
     stage.wait(5)
     hosts = stage.holders(KEY)

@@ -16,7 +16,7 @@ from dynafast.sim.faults.budget import Budget
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
 from dynafast.sim.registry import play
 from dynafast.sim.scenarios.after_faults import OTHER, lose_a_write, put_with_late_receipt
-from dynafast.sim.scenarios.cluster import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 
 HOUR = 3600 * SECOND
 
@@ -61,7 +61,7 @@ def test_only_its_limits_keep_an_excuse_from_hiding_a_bug(monkeypatch, excuse, f
 
 
 def started(**options):
-    stage = Stage(**options)
+    stage = ScenarioCluster(**options)
     stage.begin()
     return stage
 

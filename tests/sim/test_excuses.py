@@ -18,7 +18,7 @@ from dynafast.sim.checks.excuses import Excuse
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, ViolationError
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
-from dynafast.sim.scenarios.cluster import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 from dynafast.sim.workloads.programs import Program
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -26,7 +26,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 
 @pytest.fixture
 def stage():
-    stage = Stage(nodes=5)
+    stage = ScenarioCluster(nodes=5)
     stage.begin()
     return stage
 

@@ -6,7 +6,7 @@ import pytest
 
 from dynafast._ext.data.record import Record, name_of
 from dynafast.sim.checks.atomic import Operation
-from dynafast.sim.explore.history import DAY_S, History, Read, Write
+from dynafast.sim.explore.history import DAY_S, History, Read, TrialWrite
 from dynafast.sim.explore.laws import broken_law
 from dynafast.sim.explore.oracle import in_format_4, judge
 from dynafast.sim.machines.world import SECOND
@@ -20,7 +20,7 @@ class Script:
 
     def send(self, *saw, **fields):
         name = f"w{len(self.history.writes)}"
-        self.history.writes.append(Write(name, next(self.ticks), saw=dict.fromkeys(saw, 0) or None, **fields))
+        self.history.writes.append(TrialWrite(name, next(self.ticks), saw=dict.fromkeys(saw, 0) or None, **fields))
         return self.history.writes[-1]
 
     def ack(self, write, *, strict=True):

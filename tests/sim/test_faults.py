@@ -14,7 +14,7 @@ from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, Frequency
 from dynafast.sim.machines.world import World
 from dynafast.sim.profiles import PROFILES
 from dynafast.sim.run import simulate
-from dynafast.sim.scenarios.cluster import Stage
+from dynafast.sim.scenarios.cluster import ScenarioCluster
 from tests.sim.seeds import seeds_that_draw
 
 KEY = b"key"
@@ -26,7 +26,7 @@ class Client:
     place = "clients"
 
     def __init__(self) -> None:
-        self.stage = Stage(nodes=3)
+        self.stage = ScenarioCluster(nodes=3)
         self.stage.sim.set_up()
         self.host = self.stage.holders(KEY)[0]
         self.received_bytes = 0
@@ -93,7 +93,7 @@ def test_lost_answers_are_those_of_requests_that_were_executed() -> None:
 
 
 def test_two_of_three_disks_are_full_for_a_while() -> None:
-    stage = Stage(nodes=3)
+    stage = ScenarioCluster(nodes=3)
     stage.sim.set_up()
     stage.sim.faulty = True
     assert FAULTS["full_most"](stage.sim, Random(1))
@@ -142,7 +142,7 @@ def test_a_whole_domain_fails_and_returns_or_is_replaced(name, shape, returning,
     drawn = draw(World(next(seeds_that_draw(lambda options: name in options.weights))), nodes=5, ops=1, faults=None)
     assert {option: getattr(drawn, option) for option in shape} == shape
     monkeypatch.setattr(domains, "RETURNING", returning)
-    stage = Stage(nodes=6, **shape)
+    stage = ScenarioCluster(nodes=6, **shape)
     stage.begin()
     stage.fill(10)
     stage.rest()
@@ -156,7 +156,7 @@ def test_a_whole_domain_fails_and_returns_or_is_replaced(name, shape, returning,
 
 def test_machine_whose_disk_is_full_does_not_start() -> None:
     """A machine that was removed may turn up again while its disk is full."""
-    stage = Stage(nodes=3)
+    stage = ScenarioCluster(nodes=3)
     stage.sim.set_up()
     host = stage.hosts[2]
     host.kill()

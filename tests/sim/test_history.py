@@ -7,12 +7,12 @@ import pytest
 from dynafast.sim.checks import judge
 from dynafast.sim.checks.history import NOTHING, ViolationError
 from dynafast.sim.checks.invariants import merged_record
-from dynafast.sim.scenarios.cluster import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 
 
 @pytest.fixture
 def stage():
-    stage = Stage(nodes=3)
+    stage = ScenarioCluster(nodes=3)
     stage.begin()
     return stage
 

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.trees import Scrub
 from dynafast.limits import TIMEOUT_MAX_MS
@@ -13,16 +13,16 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw
 from dynafast.sim.explore.trial import Rig
 from dynafast.sim.machines.world import MS, World
-from dynafast.sim.scenarios.cluster import KEY, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
 from dynafast.storage.interface import NEW_FORMAT
 
 
 def formats(machines):
-    return {machine.node.runner.task(Upgrade).stage.enabled for machine in machines}
+    return {machine.node.runner.task(FormatSwitch).stage.enabled for machine in machines}
 
 
 def cluster_with_clients(**options):
-    stage = Stage(nodes=3, clients=3, keys=20, ops=400, **options)
+    stage = ScenarioCluster(nodes=3, clients=3, keys=20, ops=400, **options)
     stage.begin()
     return stage.sim
 
@@ -52,7 +52,7 @@ def test_the_format_is_switched_while_clients_work(first):
 
 def test_a_node_that_has_missed_the_switch_is_noticed():
     sim = cluster_with_clients(format=4)
-    sim.hosts[1].node.runner.task(Upgrade)._advance = nothing
+    sim.hosts[1].node.runner.task(FormatSwitch)._advance = nothing
     sim.safety()
     with pytest.raises(ViolationError, match="n1 still writes format 4"):
         sim.wait(sim.unrest, 1000 * MS)
@@ -80,14 +80,14 @@ def test_a_tombstone_that_stays_is_noticed(monkeypatch):
         stage.put(stage.hosts[0], KEY, None, stage.put(stage.hosts[0], KEY, b"value"))
         stage.wait(TIMEOUT_MAX_MS / 1000 + 1)
 
-    Stage.play(delete, None)
+    ScenarioCluster.play(delete, None)
     monkeypatch.setattr(PageCollection, "tick", nothing)
     with pytest.raises(ViolationError, match="garbage-goes"):
-        Stage.play(delete, None)
+        ScenarioCluster.play(delete, None)
 
 
 def test_an_idle_node_sleeps_until_a_request_comes():
-    stage = Stage(nodes=1)
+    stage = ScenarioCluster(nodes=1)
     stage.begin()
     stage.hosts[0].node.runner.task(Scrub).slot_ns = 3_600_000 * MS  # the simulator may have hurried it
     sleep = stage.hosts[0].running._sleep

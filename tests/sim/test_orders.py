@@ -8,7 +8,7 @@ from dynafast.sim.checks.atomic import OPERATIONS_MAX, Operation, linearizable
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.orders import FOREVER
 from dynafast.sim.dynamodb.workload import Workload
-from dynafast.sim.dynamodb.writes import Write
+from dynafast.sim.dynamodb.writes import ItemWrite
 
 KINDS = {
     "register": ("get", "get", "set", "set", "set", "delete"),
@@ -71,7 +71,7 @@ def test_long_histories_with_mostly_unknown_outcomes_are_decided_both_ways(shape
 def test_a_group_with_many_unanswered_appends_is_decided_both_ways():
     load = Workload(0)
     group = load.new_group(deleting=False)
-    writes = [Write(load, group, {0: "append"}) for _ in range(12)]
+    writes = [ItemWrite(load, group, {0: "append"}) for _ in range(12)]
     for write in writes:
         group.begin("append", write._effect)
     group.found(group.now(), "get", {0: "".join(f"{write.id}," for write in writes[:2:-1])})

@@ -6,13 +6,13 @@ import pytest
 
 from dynafast.client.calls import Call
 from dynafast.errors import WriteUncertainError
-from dynafast.sim.scenarios.cluster import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 from dynafast.sim.workloads.programs import Program
 
 
 def retried(*, step_ms=0, outage_s=0, **options):
     """Return the error of a put whose first attempt is lost, after the client has missed a step of the time."""
-    stage = Stage(nodes=1)
+    stage = ScenarioCluster(nodes=1)
     stage.begin()
     [host], program = stage.hosts, Program(stage.sim, "program", timeout_ms=30_000)
     for _ in range(2):

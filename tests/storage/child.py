@@ -16,12 +16,12 @@ from dynafast.errors import StoreError
 from dynafast.storage.budget import MIB, Budget
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.rocks import RocksStore
-from dynafast.storage.syncer import Flusher
+from dynafast.storage.syncer import Syncer
 
 FLUSH_S = 30.0
 
 
-def flush(flusher: Flusher) -> int:
+def flush(flusher: Syncer) -> int:
     """Sync in the flusher's thread."""
     flusher.begin()
     if select.select([flusher.done], [], [], FLUSH_S)[0] == []:
@@ -29,7 +29,7 @@ def flush(flusher: Flusher) -> int:
     return flusher.end()
 
 
-def run(store: RocksStore, flusher: Flusher, command: str, *arguments: Any) -> Any:
+def run(store: RocksStore, flusher: Syncer, command: str, *arguments: Any) -> Any:
     match command, arguments:
         case "put", [key, value]:
             return store.put(key.encode(), value.encode())

@@ -10,7 +10,7 @@ import pytest
 
 from dynafast._ext.checksum import seal
 from dynafast._ext.storage.lookup import Lookup
-from dynafast._ext.storage.readers import THREADS, THREADS_MAX, Reader
+from dynafast._ext.storage.readers import THREADS, THREADS_MAX, ReaderPool
 from dynafast.storage.failures import store_error
 from dynafast.storage.interface import ON_DISK, READ_MAX
 from dynafast.storage.rocks import RocksStore
@@ -123,7 +123,7 @@ def read_all(reader, keys):
 
 
 def test_threads_return_what_they_have_read() -> None:
-    reader = Reader(lambda keys: [key * 2 for key in keys])
+    reader = ReaderPool(lambda keys: [key * 2 for key in keys])
     assert (read_all(reader, [b"a", b"b"]), reader.busy) == ({b"a": b"aa", b"b": b"bb"}, 0)
     assert not select.select([reader.done], [], [], 0)[0]
     reader.end(Core([]))  # does not wait
@@ -139,7 +139,7 @@ def test_only_a_slow_disk_gets_many_threads(monkeypatch, key_s, threads):
         return keys
 
     monkeypatch.setattr(time, "perf_counter", lambda: clock.__dict__.setdefault("now", 0.0))
-    reader = Reader(get_many)
+    reader = ReaderPool(get_many)
     read_all(reader, [b"%d" % i for i in range(2000)])
     assert (len(reader.threads), reader.busy) == (threads, 0)
     reader.close()
@@ -147,7 +147,7 @@ def test_only_a_slow_disk_gets_many_threads(monkeypatch, key_s, threads):
 
 def test_waits_for_a_core_or_the_gil_bring_no_more_threads():
     lookup = Mock(wait_ns=100_000)
-    reader = Reader(lambda keys: time.sleep(0.001 * len(keys)) or keys, lookup)
+    reader = ReaderPool(lambda keys: time.sleep(0.001 * len(keys)) or keys, lookup)
     read_all(reader, [b"alone"])
     assert not lookup.prolong.called
     read_all(reader, [b"%d" % i for i in range(300)])

@@ -20,7 +20,7 @@ from dynafast.copies.backups.files import Summary
 from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.repository import BackupError, WrongDirectoryError
 from dynafast.copies.backups.saving import TIMEOUT_S, Saved, save
-from dynafast.copies.backups.series import Backups, Entry
+from dynafast.copies.backups.series import Backups, SeriesEntry
 from dynafast.copies.driver import run
 from dynafast.copies.pipeline import Meter
 from dynafast.errors import ConfigError
@@ -153,7 +153,7 @@ def _list(backups: Backups, *, verify: bool, as_json: bool) -> None:
         raise BackupError("; ".join(problems) + remedy)
 
 
-def _row(entry: Entry, sound: str) -> list[object]:
+def _row(entry: SeriesEntry, sound: str) -> list[object]:
     summary, state = entry.summary, "unusable" if entry.problem else sound
     if summary is None:
         return [entry.number, None, None, None, None, None, state]

@@ -64,9 +64,9 @@ class AsyncioLoop:
             self._alarm.cancel()
         self._alarm = self._loop.call_later(seconds, self._ring, context=self._context)
 
-    def connect(self, connection: Connection) -> "_Socket":
+    def connect(self, connection: Connection) -> "_AsyncioSocket":
         """See `Loop`."""
-        sock = _Socket(connection, self._buffer)
+        sock = _AsyncioSocket(connection, self._buffer)
         self._connecting.add(sock.connecting)
         sock.connecting.add_done_callback(self._connecting.discard)
         return sock
@@ -82,7 +82,7 @@ def _has_happy_eyeballs(loop: asyncio.AbstractEventLoop) -> bool:
     return isinstance(loop, asyncio.BaseEventLoop)
 
 
-class _Socket(asyncio.BufferedProtocol):
+class _AsyncioSocket(asyncio.BufferedProtocol):
     def __init__(self, connection: Connection, buffer: memoryview) -> None:
         self._connection, self._buffer = connection, buffer
         self._transport: asyncio.Transport | None = None

@@ -65,9 +65,9 @@ class TrioLoop:
         """See `Loop`."""
         return _Future(current_task())
 
-    def connect(self, connection: Connection) -> "_Socket":
+    def connect(self, connection: Connection) -> "_TrioSocket":
         """See `Loop`."""
-        socket = _Socket(connection)
+        socket = _TrioSocket(connection)
         self._tasks.start_soon(socket.serve)
         return socket
 
@@ -107,7 +107,7 @@ class _Future:
         return Abort.SUCCEEDED
 
 
-class _Socket:
+class _TrioSocket:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._scope = trio.CancelScope(shield=True)

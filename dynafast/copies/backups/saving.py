@@ -180,7 +180,7 @@ class _OldSource:
 _Source = StateSource | _OldSource
 
 
-class _Sink(NamedTuple):
+class _BackupSink(NamedTuple):
     writer: Writer
 
     def write(self, page: Page[StatePage]) -> Job[None]:
@@ -195,7 +195,7 @@ def _write(
     """Write the file, and then the index. The cursor is in the file, so neither exists without the other."""
     with backups.repository.replacing(file_name(summary.number), estimate) as file:
         writer = Writer(file)
-        yield from copy(source, _Sink(writer), meter)
+        yield from copy(source, _BackupSink(writer), meter)
         summary = writer.finish(summary._replace(cursor=source.cursor))
     backups.set_range(backups.first, summary.number)
     return Saved(summary, writer.size, reason)

@@ -18,7 +18,7 @@ from dynafast.copies.backups.repository import BackupError, Repository, Unusable
 from dynafast.copies.pipeline import Meter
 
 
-class Entry(NamedTuple):
+class SeriesEntry(NamedTuple):
     """One backup of a listing, or the last of a run of missing ones.
 
     Attributes:
@@ -245,21 +245,21 @@ class Backups:
             return None
         return f"{self.path(increment.number - 1)} is not the backup that {file_name(increment.number)} continues"
 
-    def entries(self, verified: Meter | None = None) -> list[Entry]:
+    def entries(self, verified: Meter | None = None) -> list[SeriesEntry]:
         """List all backups. With *verified*, read their states too, and count them there."""
-        entries: list[Entry] = []
+        entries: list[SeriesEntry] = []
         expected, sizes = self.first, self.sizes()
         for number in [*(number for number in sizes if self.first <= number <= self.last), self.last + 1]:
             if number == expected + 1:
-                entries.append(Entry(expected, None, 0, f"{self.path(expected)} is missing"))
+                entries.append(SeriesEntry(expected, None, 0, f"{self.path(expected)} is missing"))
             elif number > expected:
-                entries.append(Entry(number - 1, None, 0, f"backups {expected} to {number - 1} are missing"))
+                entries.append(SeriesEntry(number - 1, None, 0, f"backups {expected} to {number - 1} are missing"))
             if number <= self.last:
                 entries.append(self._entry(number, sizes[number], entries[-1] if entries else None, verified))
             expected = number + 1
         return entries
 
-    def _entry(self, number: int, size: int, before: Entry | None, verified: Meter | None) -> Entry:
+    def _entry(self, number: int, size: int, before: SeriesEntry | None, verified: Meter | None) -> SeriesEntry:
         summary = None
         try:
             summary = self.summary(number)
@@ -267,12 +267,12 @@ class Backups:
                 self.verify(number, verified)
             self._check_unmarked(number)
         except (UnusableError, WrongDirectoryError) as error:
-            return Entry(number, summary, size, str(error))
+            return SeriesEntry(number, summary, size, str(error))
         if summary.parent is None:
-            return Entry(number, summary, size, None)
+            return SeriesEntry(number, summary, size, None)
         if before is None:
-            return Entry(number, summary, size, f"{self.path(number - 1)} is missing")
-        return Entry(number, summary, size, before.problem or self._mismatch(summary, before.summary))
+            return SeriesEntry(number, summary, size, f"{self.path(number - 1)} is missing")
+        return SeriesEntry(number, summary, size, before.problem or self._mismatch(summary, before.summary))
 
 
 def _cause(error: OSError) -> str:

@@ -27,8 +27,8 @@ from dynafast.client.calls.items import Items
 from dynafast.client.results import GetResult
 from dynafast.copies import archive
 from dynafast.copies.formats.objects import Item, read_objects
-from dynafast.copies.formats.rows import Row, excerpt, find_name, name_list, version_of
-from dynafast.copies.formats.source import Source
+from dynafast.copies.formats.rows import TextRow, excerpt, find_name, name_list, version_of
+from dynafast.copies.formats.source import SourceFile
 from dynafast.errors import BadRequestError, TooLargeError
 from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VALUE_MAX, VERSIONS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, is_uint
@@ -47,7 +47,7 @@ class LineWriter:
         self._text, self._cluster, self._marked = text, cluster, marked
         self._held: dict[str, Any] | None = None  # the latest line, which may be the last
 
-    def write(self, page: Iterable[archive.Row]) -> None:
+    def write(self, page: Iterable[archive.TextRow]) -> None:
         """Write one page of a scan."""
         for row in page:
             fields = _fields_of(row, self._cluster)
@@ -83,7 +83,7 @@ class Marks:
         self.has_gaps |= HAS_GAPS in fields
 
 
-def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
+def _fields_of(row: archive.TextRow, cluster: str) -> dict[str, Any]:
     if (names := split_item(key := row.key)) is None:
         fields = named("key", key)
     else:
@@ -93,7 +93,7 @@ def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
     return fields | value_fields(row) | ({"fence": row.fence} if row.fence else {}) | {"cluster": cluster}
 
 
-def value_fields(found: GetResult | archive.Row) -> dict[str, Any]:
+def value_fields(found: GetResult | archive.TextRow) -> dict[str, Any]:
     """Return the fields for the value of a key, or for its several values."""
     values = []
     for version in found.versions:
@@ -104,7 +104,7 @@ def value_fields(found: GetResult | archive.Row) -> dict[str, Any]:
     return values[0] if len(values) == 1 else {"values": values}
 
 
-def as_item(row: Row, field: str) -> Row:
+def as_item(row: TextRow, field: str) -> TextRow:
     """Return a row of a user's file as an item of its key, whose name is in *field*."""
     try:
         name = _identifier(json.loads(row.versions[0].value), field, "--item")
@@ -113,7 +113,7 @@ def as_item(row: Row, field: str) -> Row:
         raise BadRequestError(f"line {row.line}: {error}") from error
 
 
-def read_rows(source: Source, field: str | None, cluster: str, marks: Marks | None = None) -> Iterator[Row]:
+def read_rows(source: SourceFile, field: str | None, cluster: str, marks: Marks | None = None) -> Iterator[TextRow]:
     """Yield the rows of a JSON file.
 
     Args:
@@ -138,10 +138,10 @@ def read_rows(source: Source, field: str | None, cluster: str, marks: Marks | No
         yield row
 
 
-def _user_row(item: Item, field: str, *, own: bool) -> Row:
+def _user_row(item: Item, field: str, *, own: bool) -> TextRow:
     key = _identifier(item.fields, field, "--key")
     own = own and not item.fields.keys().isdisjoint(("value", "value_b64", "values"))
-    return Row(item.line, key, [version_of(item.one_line().encode())], own)
+    return TextRow(item.line, key, [version_of(item.one_line().encode())], own)
 
 
 def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
@@ -170,7 +170,7 @@ def _stored_key(fields: dict[str, Any]) -> bytes:
     return ATOMIC_PREFIX + key if atomic else key
 
 
-def _exported_row(item: Item, *, own: bool) -> Row:
+def _exported_row(item: Item, *, own: bool) -> TextRow:
     key, default = _stored_key(item.fields), item.fields.get("expires", 0)
     values = item.fields.get("values", [item.fields])
     if not isinstance(values, list) or not all(isinstance(value, dict) for value in values):
@@ -185,7 +185,7 @@ def _exported_row(item: Item, *, own: bool) -> Row:
         raise ValueError(
             "the field 'fence' is the fencing token of an atomic key, a whole number: correct or remove it"
         )
-    return Row(item.line, key, versions, own, fence)
+    return TextRow(item.line, key, versions, own, fence)
 
 
 def _missing(name: str, fields: dict[str, Any], remedy: str) -> ValueError:

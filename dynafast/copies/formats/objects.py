@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple, TextIO
 
 from dynafast.copies.formats.rows import excerpt
-from dynafast.copies.formats.source import INVALID, Source
+from dynafast.copies.formats.source import INVALID, SourceFile
 from dynafast.errors import BadRequestError
 
 CHUNK_SIZE = 1 << 16  # characters
@@ -36,7 +36,7 @@ class Item(NamedTuple):
         return "".join(f"{part} " if part.endswith((",", ":")) else part for part in parts)
 
 
-def read_objects(source: Source, size_max: int) -> Iterator[Item]:
+def read_objects(source: SourceFile, size_max: int) -> Iterator[Item]:
     """Yield the objects of *source*, each of at most *size_max* characters. Raises BadRequestError."""
     with source.text(newline=None) as text:
         window = Window(source, text, size_max)
@@ -63,7 +63,7 @@ def read_objects(source: Source, size_max: int) -> Iterator[Item]:
 class Window:
     """The part of the text that is in memory. Reading continues at the index `at`, which is in the line `line`."""
 
-    def __init__(self, source: Source, text: TextIO, size_max: int) -> None:
+    def __init__(self, source: SourceFile, text: TextIO, size_max: int) -> None:
         self._source, self._text, self._size_max = source, text, size_max
         self._buffer = ""
         self.at, self.line = 0, 1

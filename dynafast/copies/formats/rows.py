@@ -17,7 +17,7 @@ EXCERPT_MAX = 60  # characters of the user's text in a message
 NAMES_MAX = 20  # columns or fields in a message
 
 
-class Row(NamedTuple):
+class TextRow(NamedTuple):
     """One key of a text file.
 
     Attributes:
@@ -90,7 +90,7 @@ def version_of(value: bytes, expiry: int = 0) -> Version:
     return Version(0, 0, 0, b"", value, expiry)
 
 
-def check(rows: Iterable[Row], warnings: Warnings, show: Callable[[int], object]) -> int:
+def check(rows: Iterable[TextRow], warnings: Warnings, show: Callable[[int], object]) -> int:
     """Read all of *rows* without writing any, warn about duplicate keys, and return how many rows there are.
 
     The keys go to a temporary SQLite database, which sorts them on disk, so memory does not grow with the file. *show*
@@ -131,7 +131,7 @@ ORDER BY later.rowid
 """
 
 
-def _check_limits(row: Row) -> None:
+def _check_limits(row: TextRow) -> None:
     if not 0 < len(row.key) <= KEY_MAX:
         raise BadRequestError(
             f"line {row.line}: the key has {len(row.key):,} bytes, and must have 1 to {KEY_MAX:,}: choose another key"

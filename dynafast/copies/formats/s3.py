@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from dynafast.copies.formats.objects import read_objects
 from dynafast.copies.formats.rows import excerpt, name_list
-from dynafast.copies.formats.source import Source
+from dynafast.copies.formats.source import SourceFile
 from dynafast.errors import BadRequestError
 
 SUMMARY, FILES, STARTED = "manifest-summary.json", "manifest-files.json", "_started"
@@ -61,7 +61,7 @@ class DataFile(NamedTuple):
     items_count: int | None = None
 
 
-class Listing(NamedTuple):
+class FileListing(NamedTuple):
     """The files to import.
 
     Attributes:
@@ -75,11 +75,11 @@ class Listing(NamedTuple):
 
 
 @contextmanager
-def opened(path: Path, encoding: str | None = None) -> Iterator[Source]:
+def opened(path: Path, encoding: str | None = None) -> Iterator[SourceFile]:
     """Open one of several files. Errors about its content get its name."""
     with path.open("rb") as file:
         try:
-            yield Source(file, path, encoding)
+            yield SourceFile(file, path, encoding)
         except BadRequestError as error:
             raise BadRequestError(f"{str(path)!r}, {error}") from error
 
@@ -102,10 +102,10 @@ def _is_pipeline_manifest(path: Path) -> bool:
         return b'"DynamoDB-export"' in file.read(100)
 
 
-def list_files(path: Path) -> Listing:
+def list_files(path: Path) -> FileListing:
     """Return the files that a path stands for. An export may lie at any depth. Raises BadRequestError."""
     if not is_directory(path):
-        return Listing([DataFile(path)])
+        return FileListing([DataFile(path)])
     if not path.is_dir():
         return _list_export(path.parent)
     marks = [found for name in (SUMMARY, FILES, STARTED) for found in path.rglob(name)]
@@ -121,7 +121,7 @@ def list_files(path: Path) -> Listing:
         raise BadRequestError(f"{str(path)!r} has no manifest, and no .json or .json.gz files: name a file in it")
     files = [DataFile(file) for file in found if file.name != DESCRIPTION]
     description = next((file for file in found if file.name == DESCRIPTION), None)
-    return Listing(files, description, "there is no manifest, so a missing file would go unnoticed")
+    return FileListing(files, description, "there is no manifest, so a missing file would go unnoticed")
 
 
 def _natural_order(path: Path) -> str:
@@ -129,13 +129,13 @@ def _natural_order(path: Path) -> str:
     return re.sub(r"\d+", lambda digits: digits[0].zfill(20), str(path))
 
 
-def _list_export(directory: Path) -> Listing:
+def _list_export(directory: Path) -> FileListing:
     if _is_pipeline_manifest(manifest := directory / PIPELINE_MANIFEST):
         entries = objects_in(manifest)[0].get("entries")
         if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
             raise BadRequestError("the manifest of this Data Pipeline export lists no files. Download it again")
         urls = (str(entry.get("url")) for entry in entries)
-        return Listing([_listed_file(directory, {"dataFileS3Key": url}, "Download it again") for url in urls])
+        return FileListing([_listed_file(directory, {"dataFileS3Key": url}, "Download it again") for url in urls])
     remedy = f"Download it again, or import only what there is by naming {str(directory / 'data')!r}"
     for name in (SUMMARY, FILES):
         if not (directory / name).is_file():
@@ -149,7 +149,7 @@ def _list_export(directory: Path) -> Listing:
     counts = [file.items_count for file in files]
     if None not in counts and summary.get("itemCount", total := sum(filter(None, counts))) != total:
         raise BadRequestError(f"{FILES} lists {total:,} items, and {SUMMARY} {summary['itemCount']}. {remedy}")
-    return Listing(files, description if (description := directory / DESCRIPTION).is_file() else None)
+    return FileListing(files, description if (description := directory / DESCRIPTION).is_file() else None)
 
 
 def _listed_file(directory: Path, entry: dict[str, Any], remedy: str) -> DataFile:

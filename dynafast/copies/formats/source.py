@@ -50,7 +50,7 @@ _ZERO_PATTERNS = {
 _JSON_START = re.compile(r'\s*(\[\s*)?\{\s*["}]')
 
 
-class Source:
+class SourceFile:
     """A file that is read several times, each time from its start.
 
     Args:

@@ -12,8 +12,8 @@ from contextlib import closing, suppress
 from itertools import islice
 from typing import NamedTuple
 
-from dynafast.copies.formats.rows import Row, Warnings, excerpt, find_name, fold, name_list, version_of
-from dynafast.copies.formats.source import INVALID, Source
+from dynafast.copies.formats.rows import TextRow, Warnings, excerpt, find_name, fold, name_list, version_of
+from dynafast.copies.formats.source import INVALID, SourceFile
 from dynafast.errors import BadRequestError
 from dynafast.limits import VALUE_MAX
 
@@ -63,12 +63,12 @@ class Table:
     """
 
     def __init__(
-        self, source: Source, field: str, delimiters: str = DELIMITERS, remedy: str = "name one of them with --key"
+        self, source: SourceFile, field: str, delimiters: str = DELIMITERS, remedy: str = "name one of them with --key"
     ) -> None:
         self._source, self._field, self._delimiters, self._remedy = source, field, delimiters, remedy
         self._unnamed: int | None = None  # the column that has data but no name, like the index that pandas writes
 
-    def rows(self, warnings: Warnings) -> Iterator[Row]:
+    def rows(self, warnings: Warnings) -> Iterator[TextRow]:
         """Yield the data rows. Raises BadRequestError at the first one that is wrong."""
         header = self._find_header()
         if header is None:
@@ -87,7 +87,7 @@ class Table:
                 if index != self._unnamed and index < len(cells) and cells[index].strip(_BLANK):
                     self._keep_unnamed(index, line, header, warnings)
             item = {name: cells[index] if index < len(cells) else None for index, name in columns}
-            row = Row(line, _key(cells, line, header, warnings), [version_of(_as_json(item).encode())])
+            row = TextRow(line, _key(cells, line, header, warnings), [version_of(_as_json(item).encode())])
             yield row
         if row is not None and fold(key := row.key.decode()) in TOTALS:
             warnings.add("totals", row.line, f"this looks like a row of totals, and is stored under {excerpt(key)}")

@@ -14,7 +14,7 @@ from typing import Any
 
 from dynafast.copies.formats.objects import Window
 from dynafast.copies.formats.rows import Warnings, fold, name_list
-from dynafast.copies.formats.source import INVALID, Source
+from dynafast.copies.formats.source import INVALID, SourceFile
 from dynafast.copies.formats.table import DELIMITERS, Table
 from dynafast.errors import BadRequestError
 
@@ -35,22 +35,22 @@ _PICK = "Name one with --table, and add --as NAME to load it under another name"
 Items = Iterator[tuple[int, Any]]  # the line and the attributes of each item, unchecked
 
 
-def is_from_dynamodb(source: Source) -> bool:
+def is_from_dynamodb(source: SourceFile) -> bool:
     """Whether a file begins like one that DynamoDB or its tools write."""
     return bool(_SIGNS.search(source.head()))
 
 
-def is_export(source: Source) -> bool:
+def is_export(source: SourceFile) -> bool:
     """Whether a file is from ``dynafast export``, in either format."""
     return source.is_export or bool(_EXPORT_LINE.match(source.head()))
 
 
-def is_model(source: Source) -> bool:
+def is_model(source: SourceFile) -> bool:
     """Whether a file is a data model of NoSQL Workbench."""
     return bool(re.match(r'\s*\{\s*"(ModelName"\s*:\s*"|ModelMetadata"\s*:\s*\{|DataModel"\s*:\s*\[)', source.head()))
 
 
-def is_csv(source: Source, key: str) -> bool:
+def is_csv(source: SourceFile, key: str) -> bool:
     """Whether a file is CSV or a variant, by its name or because its first line has a column for the table's *key*."""
     first, kind = source.head().lstrip().partition("\n")[0], source.detect_format()
     return kind in ("csv", "tsv") or bool(_key_column(first, key) and first[0] not in "{[" and "\x03" not in first)
@@ -69,7 +69,7 @@ class TypedReader:
         self._requested: dict[str, int] = {}  # the tables of batch-write requests, each with its first line
         self._unfinished: int | None = None  # the line in which the latest page of a scan ends, if more should follow
 
-    def items(self, source: Source) -> Items:
+    def items(self, source: SourceFile) -> Items:
         """Yield the items of a file that is not CSV."""
         if source.head().lstrip().startswith("$ion_"):
             raise BadRequestError("this is Amazon Ion: export the table again as DynamoDB JSON")
@@ -80,7 +80,7 @@ class TypedReader:
             except RecursionError:
                 raise BadRequestError(f"line {line}: it is nested too deeply: correct or remove this item") from None
 
-    def csv_items(self, source: Source, key: str, types: Mapping[str, str], delimiters: str | None) -> Items:
+    def csv_items(self, source: SourceFile, key: str, types: Mapping[str, str], delimiters: str | None) -> Items:
         """Yield the rows of a CSV file, without their empty cells.
 
         Args:
@@ -118,13 +118,13 @@ class TypedReader:
             text = f"the batch-write requests for the table {name_list([name])} are left out"
             self._warnings.add("other tables", self._requested[name], text)
 
-    def _json_items(self, source: Source) -> Items:
+    def _json_items(self, source: SourceFile) -> Items:
         with source.text(newline=None) as text:
             window = Window(source, text, OBJECT_MAX)
             while window.peek():
                 yield from self._array(source, window) if window.skip("[") else self._object(source, window)
 
-    def _array(self, source: Source, window: Window, *, nested: bool = False) -> Items:
+    def _array(self, source: SourceFile, window: Window, *, nested: bool = False) -> Items:
         """Read the rest of an array. Unless it is *nested* in a response, it may hold responses."""
         line = window.line
         while (first := window.peek()) != "]":
@@ -139,7 +139,7 @@ class TypedReader:
                 yield from self._object(source, window)
         window.skip("]")
 
-    def _object(self, source: Source, window: Window) -> Items:
+    def _object(self, source: SourceFile, window: Window) -> Items:
         if (start := window.take_match(_RESPONSE, AHEAD_SIZE)) is not None:
             yield from self._array(source, window, nested=True)
             window.peek()
@@ -165,7 +165,7 @@ class TypedReader:
         self._unfinished = line if continues else None
 
 
-def _take(source: Source, window: Window) -> tuple[int, dict[str, Any]]:
+def _take(source: SourceFile, window: Window) -> tuple[int, dict[str, Any]]:
     if (first := window.peek()) == INVALID:
         raise source.encoding_error(window.line)
     if first != "{":
@@ -274,7 +274,7 @@ def _retyped_value(value: Any) -> Any:
     return {kind: _retyped(content) if kind == "M" and isinstance(content, dict) else content}
 
 
-def _hive_lines(source: Source) -> Items:
+def _hive_lines(source: SourceFile) -> Items:
     """Read the older form, in which ETX follows each name, and STX separates the attributes."""
     with source.text(newline=None) as text:
         for line, content in enumerate(iter(lambda: text.readline(OBJECT_MAX), ""), 1):

@@ -11,7 +11,7 @@ from dynafast.copies.formats.rows import ITEMS_FORMAT, version_of
 from dynafast.copies.jobs import Job, of_target, target_core
 from dynafast.copies.pipeline import Meter, Page, Pages, copy
 from dynafast.copies.redis.source import RedisSource
-from dynafast.copies.redis.values import Entry, Skipped
+from dynafast.copies.redis.values import RedisEntry, Skipped
 from dynafast.copies.sink import FAILURES_MAX, ClusterSink, States
 from dynafast.copies.states import State
 from dynafast.errors import DynafastError
@@ -52,7 +52,7 @@ class RedisImport:
             self.failure = error
         self.counts.update(written=sink.counts["written"], expired=sink.counts["left"], failed=sink.counts["failed"])
 
-    def write(self, page: Page[list[Entry]]) -> Job[None]:
+    def write(self, page: Page[list[RedisEntry]]) -> Job[None]:
         """See `Sink.write`."""
         if self._sink is None:
             self.counts["written"] += page.keys
@@ -70,18 +70,20 @@ class RedisImport:
         pages = (Page(batch, len(batch), size) for batch, size in batches(self._movable(), lambda one: [one.data]))
         return copy(Pages(pages), self, self._meter, writers=WRITERS_COUNT)
 
-    def _state(self, entry: Entry) -> State:
+    def _state(self, entry: RedisEntry) -> State:
         end = 0 if entry.expiry is None else from_ms(min(round((entry.expiry + self._offset) * 1000), END_MAX))
         key = ATOMIC_PREFIX + database_prefix(entry.database) + entry.key
         return State(key, [version_of(entry.data, end)], collection=entry.is_collection)
 
-    def _movable(self) -> Iterator[Entry]:
+    def _movable(self) -> Iterator[RedisEntry]:
         """Yield the keys that can move. An error of the source ends them, so that what was read is still written."""
         try:
             for found in self._source.read():
                 if self._sink is not None and len(self._sink.failures) == FAILURES_MAX:
                     return
-                if isinstance(found, Entry) and (self._has_new_format or not (found.database or found.is_collection)):
+                if isinstance(found, RedisEntry) and (
+                    self._has_new_format or not (found.database or found.is_collection)
+                ):
                     yield found
                     continue
                 reason = (

@@ -18,7 +18,7 @@ from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
 
 from dynafast.backoff import Backoff
 from dynafast.copies.redis.server import Server, connection_options
-from dynafast.copies.redis.values import MOVED, Entry, Skipped, ValueReader
+from dynafast.copies.redis.values import MOVED, RedisEntry, Skipped, ValueReader
 from dynafast.errors import DynafastError, NotReachedError
 
 SCAN_COUNT = 1000
@@ -62,7 +62,7 @@ class RedisSource:
         nodes = set(self._owners().values()) if self._is_cluster else [None]
         self.total = sum(sum(self._databases(self._options_of(node)).values()) for node in nodes)
 
-    def read(self) -> Iterator[Entry | Skipped]:
+    def read(self) -> Iterator[RedisEntry | Skipped]:
         """Yield all keys. One that is written or moved meanwhile may come twice."""
         if not self._is_cluster:
             yield from self._read(self._options)
@@ -127,7 +127,7 @@ class RedisSource:
                     counts[number] = 0 if isinstance(count, ReplyError) else count
         return counts
 
-    def _read(self, options: dict[str, Any], slots: set[int] | None = None) -> Iterator[Entry | Skipped]:
+    def _read(self, options: dict[str, Any], slots: set[int] | None = None) -> Iterator[RedisEntry | Skipped]:
         """Yield the keys of one server. The scan has its own connection: its cursor would not survive a restart."""
         count = KVROCKS_SCAN_COUNT if self._is_kvrocks else SCAN_COUNT
         for database in self._databases(options):

@@ -30,7 +30,7 @@ _REDIRECTS = ("MOVED ", "ASK ", "TRYAGAIN ")
 _TOO_LARGE = f"larger than a collection may be: {COLLECTION_MAX // 1024} KiB and {MEMBERS_MAX_COUNT:,} members"
 
 
-class Entry(NamedTuple):
+class RedisEntry(NamedTuple):
     """A key that can move. *data* is a string or an encoded collection; *expiry* is by `time.monotonic`, or None."""
 
     database: int
@@ -83,7 +83,7 @@ class _Key(NamedTuple):
     measured: int = 0
 
 
-_Found = Iterator[Entry | Skipped | _Key]
+_Found = Iterator[RedisEntry | Skipped | _Key]
 
 
 class ValueReader:
@@ -93,7 +93,7 @@ class ValueReader:
         self._server, self._database = server, database
         self._has_field_ttls = True  # until the server turns out not to know HPTTL
 
-    def read(self, names: Sequence[bytes]) -> Iterator[Entry | Skipped]:
+    def read(self, names: Sequence[bytes]) -> Iterator[RedisEntry | Skipped]:
         """Yield each key with its value, or with the reason why it cannot move. Leave out those that are gone."""
         steps = [self._size_up(names)]
         while steps:
@@ -203,7 +203,7 @@ class ValueReader:
             elif (data := kept if kind is None else _encoded(kind, kept)) is None:
                 yield self._large_collection(key)
             else:
-                yield Entry(self._database, name, data, kind is not None, expiry)
+                yield RedisEntry(self._database, name, data, kind is not None, expiry)
 
     def _field_ttls(self, keys: list[_Key], contents: list[Any]) -> dict[bytes, Any]:
         """Return the reply of HPTTL for each of the hashes among some keys; nothing if the server lacks it."""

@@ -13,7 +13,7 @@ SWEEP_NS = 600_000_000_000  # a compaction waits this long at most until the val
 NOT_SWEPT = "expired values are not being deleted: see the warnings of dynafast status"
 
 
-class StorageAnswers(BackgroundTask):
+class Compaction(BackgroundTask):
     """Lets operators see the store's state and compact it."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:

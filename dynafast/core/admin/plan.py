@@ -25,7 +25,7 @@ _NEW = b"newcomer"  # in place of the id of a node that would join
 _NEW_HOST = "(new)"  # no host can have this label
 
 
-class Plan(BackgroundTask):
+class Planner(BackgroundTask):
     """Answers PLAN."""
 
     def ops(self) -> Ops:

@@ -17,8 +17,8 @@ from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.core.cluster.state import Report
 from dynafast.core.health.alarms import FULL, Alarms
 from dynafast.core.health.disk_space import space_to_wire
-from dynafast.core.health.monitor import Health
-from dynafast.core.membership.member_changes import Changes
+from dynafast.core.health.monitor import HealthMonitor
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
 from dynafast.hosts import shared_address_warnings
 from dynafast.limits import KEY_MAX
@@ -30,7 +30,7 @@ NEARLY_FULL = "the disk is nearly full: this node accepts writes, but no further
 _UNHEARD = Report(None, None, None, [])  # of a node that has not told anything yet
 
 
-class StatusAnswers(BackgroundTask):
+class StatusReports(BackgroundTask):
     """Answers STATUS and RING."""
 
     _table: dict[str, object] | None = None  # the answer to RING without the nodes; None after a change
@@ -156,8 +156,8 @@ class StatusAnswers(BackgroundTask):
         if self._first is None:
             self._first = Counter(holders[0].id for holders in cluster.view.holders if holders)
             self._stored = Counter(peer.id for holders in cluster.view.holders for peer in holders)
-        first, health = self._first, self.runner.task(Health)
-        irreplaceable = self.runner.task(Changes).irreplaceable()
+        first, health = self._first, self.runner.task(HealthMonitor)
+        irreplaceable = self.runner.task(MemberChanges).irreplaceable()
         members: list[dict[str, object]] = []
         for shown in sorted(cluster.members(), key=lambda entry: entry.name):
             id, own = shown.id, shown.id == cluster.own.id

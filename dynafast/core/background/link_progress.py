@@ -60,7 +60,7 @@ class _Input:
     moved_ns: int = 0
 
 
-class Progress:
+class LinkProgress:
     """Watches the connections of one node with its peers.
 
     Attributes:
@@ -129,7 +129,7 @@ class Progress:
 class Deadline:
     """The timeout of one request, which was sent to *peer* at *now_ns*."""
 
-    def __init__(self, progress: Progress, peer: Peer, op: Op, timeout_ms: int, now_ns: int) -> None:
+    def __init__(self, progress: LinkProgress, peer: Peer, op: Op, timeout_ms: int, now_ns: int) -> None:
         self._progress = progress
         self._peer = peer
         self._op = op

@@ -15,14 +15,14 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece, Stopwatch
 from dynafast.core.background.computation import Computations
-from dynafast.core.background.link_progress import CHECK_MS, Deadline, Progress
+from dynafast.core.background.link_progress import CHECK_MS, Deadline, LinkProgress
 from dynafast.core.background.meter import Meter
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
 
-Answering = Callable[[Connection, int, list[Any]], None]
-Ops = Mapping[Op, Answering]
+Handler = Callable[[Connection, int, list[Any]], None]
+Ops = Mapping[Op, Handler]
 
 # Requests of the background work of peers. Those that only read wait for admission; the others are absorbed.
 BULK_READS = frozenset({Op.KEYS, Op.READ})
@@ -78,13 +78,13 @@ class BackgroundRunner:
         self.admission = Admission(
             requests, stopwatch=stopwatch, starved_ns=starved_ns, limit_percent=background_limit, refused=self._refused
         )
-        self.progress = Progress(cluster)
+        self.progress = LinkProgress(cluster)
         self.streamed = Meter()
         self.computations = Computations()
         self._tasks: dict[type[BackgroundTask], BackgroundTask] = {}
         self._ticks: list[Callable[[int], None]] = [self.admission.tick, self.progress.tick]
         self._urgent_ticks: list[Callable[[int], None]] = [self.admission.tick]
-        self._answers: dict[Op, Answering] = {}
+        self._answers: dict[Op, Handler] = {}
 
     def start(self, kinds: Sequence[type["BackgroundTask"]]) -> None:
         """Create one task of each kind. The tasks get their ticks in the order of *kinds*."""
@@ -98,7 +98,7 @@ class BackgroundRunner:
                 bulk = op in BULK_READS or op in BULK_OTHERS
                 self._answers[op] = partial(self._answer_bulk, op, answer) if bulk else answer
 
-    def _answer_bulk(self, op: Op, answer: Answering, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _answer_bulk(self, op: Op, answer: Handler, connection: Connection, id: int, fields: list[Any]) -> None:
         piece = partial(answer, connection, id, fields)
         if op in BULK_OTHERS:
             self.admission.absorb(piece)
@@ -153,7 +153,7 @@ class BackgroundRunner:
         for task in self._tasks.values():
             task.changed(partitions)
 
-    def answering(self, op: Op) -> Answering:
+    def answering(self, op: Op) -> Handler:
         """Return the handler of a request. Raises RefusedError if no task has one."""
         if op not in self._answers:
             raise RefusedError(f"this node has no handler for {op.name}", code="unknown-op")
@@ -194,7 +194,7 @@ class BackgroundRunner:
     ) -> None:
         """Send a request to a peer. ``done(result, error)`` is called once; *error* is None unless it failed.
 
-        For most operations, the time on a narrow link does not count against *timeout_ms*: see `Progress.applies`.
+        For most operations, the time on a narrow link does not count against *timeout_ms*: see `LinkProgress.applies`.
         """
         if self.progress.applies(peer, op):
             deadline = Deadline(self.progress, peer, op, timeout_ms, self.now_ns)

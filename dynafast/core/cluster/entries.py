@@ -91,7 +91,7 @@ class Start:
         """Return whether this start may speak for its node, given that others know *known*; else its folder is old."""
         if self.incarnation == known.incarnation or known.is_after(self):
             # If *known* is a later start, it ran on a copy of the folder while this start went on. This start has then
-            # raised its generation above that of the copy (`Starts.hear`).
+            # raised its generation above that of the copy (`Incarnations.hear`).
             return self.generation >= known.generation
         return self.began_with(known)
 

@@ -192,7 +192,7 @@ def load_grants(store: Store) -> dict[tuple[int, int], tuple[bytes, int]]:
 
 
 def put_permit(batch: Batch, holder: bytes | None) -> None:
-    """Add to a batch who holds this node's permit for a change of the members (`Changes`).
+    """Add to a batch who holds this node's permit for a change of the members (`MemberChanges`).
 
     Args:
         batch: what the permit is written with.

@@ -1,7 +1,7 @@
 """Access control: which rights each connection has, by the token of a client or the certificate of a node.
 
 The node that a client is connected to checks its rights, also for requests that it passes on: other nodes trust it. May
-not: check a signature; the shell does that (`Keys`).
+not: check a signature; the shell does that (`Credentials`).
 """
 
 from typing import Protocol
@@ -14,7 +14,7 @@ from dynafast.errors import AccessDeniedError
 CHECK_MS = 1000  # between two looks whether tokens have expired or were withdrawn
 
 
-class Keys(Protocol):
+class Credentials(Protocol):
     """What the shell knows about the keys of the cluster.
 
     Attributes:
@@ -36,7 +36,7 @@ class Keys(Protocol):
 class Access:
     """Gives every caller its rights, and takes them back in time. With *keys* None, everybody has all rights."""
 
-    def __init__(self, keys: Keys | None) -> None:
+    def __init__(self, keys: Credentials | None) -> None:
         self._keys = keys
         self._given: dict[Connection, Pass] = {}
         self._next_ms = 0

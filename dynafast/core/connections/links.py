@@ -15,12 +15,12 @@ from dynafast.core.cluster.entries import NODE_ID_SIZE, Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.access import Access
 from dynafast.core.connections.closures import Closures, Limit
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.health.failure_detector import HELLO_NS, FailureDetector
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.gossip import Gossip
-from dynafast.core.membership.incarnations import Starts
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.join import hello
 from dynafast.errors import AccessDeniedError, BadRequestError, OverloadedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
@@ -49,8 +49,8 @@ class Links:
         self._cluster, self._runner, self._access = cluster, runner, access
         self.callers: dict[Connection, None] = {}  # the order of a set would differ from run to run
         self._seeds = list(seeds)
-        self._starts = runner.task(Starts)
-        self._upgrade = runner.task(Upgrade)
+        self._starts = runner.task(Incarnations)
+        self._upgrade = runner.task(FormatSwitch)
         self._dialled: set[bytes] = set()  # peers to which this node has opened a connection
         self._inbound: dict[bytes, list[Connection]] = {}  # node -> the connections that it has opened
         self._arrived: dict[bytes, None] = {}  # nodes that have connected since the last call of `arrived`
@@ -63,7 +63,7 @@ class Links:
     def wanted(self) -> dict[bytes, str]:
         """Return the peers to open a connection to: node id -> address.
 
-        After a start at a new address this is at first only this node itself, at its last address (`Starts`).
+        After a start at a new address this is at first only this node itself, at its last address (`Incarnations`).
         """
         cluster, dialled = self._cluster, self._dialled
         peers, entries, own = cluster.peers, cluster.membership.entries, cluster.own

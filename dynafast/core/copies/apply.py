@@ -56,7 +56,7 @@ Done = Callable[[Any, DynafastError | None], None]
 States = list[Row] | StatePage
 
 
-class Applying(BackgroundTask):
+class Applier(BackgroundTask):
     """Responds to APPLY, and to LOAD for the requests that other nodes lead."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -275,7 +275,7 @@ class _Request:
     With *keeps_versions*, an atomic key without a record gets the version of its state, even if GC has passed that.
     """
 
-    def __init__(self, task: Applying, writer: Writer, states: States, done: Done, *, keeps_versions: bool) -> None:
+    def __init__(self, task: Applier, writer: Writer, states: States, done: Done, *, keeps_versions: bool) -> None:
         self._task, self._cluster, self._writer, self._done = task, task.cluster, writer, done
         self._states, self._keeps_versions = states, keeps_versions
         self._batch: Batch

@@ -22,7 +22,7 @@ Load = tuple[str, Peer, list[Any], Any]  # a step of LOAD, to whom, its rows, an
 
 
 @dataclass(slots=True)
-class _Key:
+class _AppliedKey:
     """One key of a request.
 
     Attributes:
@@ -59,10 +59,10 @@ class RowBatch:
         is_enough: Callable[[Votes, tuple[Peer, ...]], bool],
     ) -> None:
         self._requests, self._writer, self._is_enough = requests, writer, is_enough
-        self._keys: list[_Key] = []
+        self._keys: list[_AppliedKey] = []
         for row in rows:
             key = object_key(requests.position(row.key), row.key)
-            self._keys.append(_Key(row, key, cluster.view.holders[cluster.partition_of(key)]))
+            self._keys.append(_AppliedKey(row, key, cluster.view.holders[cluster.partition_of(key)]))
         self._open = self._keys  # those of this step
         self._step = ""
 
@@ -78,7 +78,7 @@ class RowBatch:
         keys = self._begin("recheck" if self._step else "read")
         return _loads(("read", peer, one, bool(one.row.flags & APPENDS)) for one in keys for peer in one.holders)
 
-    def _begin(self, step: str) -> list[_Key]:
+    def _begin(self, step: str) -> list[_AppliedKey]:
         """Return the keys of a step: those for which enough seats have responded in the step before."""
         self._open, self._step = [one for one in self._keys if one.is_done or not self._step], step
         for one in self._open:
@@ -86,7 +86,7 @@ class RowBatch:
         return self._open
 
     def writes(self, epoch: int, keeps_versions: bool) -> list[Load]:  # noqa: D102, FBT001
-        asks: list[tuple[str, Peer, _Key, object]] = []
+        asks: list[tuple[str, Peer, _AppliedKey, object]] = []
         for one in self._begin("write"):
             if one.row.is_atomic:
                 if not keeps_versions:
@@ -98,11 +98,11 @@ class RowBatch:
                 asks += [("write", peer, one, record) for peer in one.holders]
         return _loads(asks)
 
-    def _new_record(self, one: _Key) -> Record:
+    def _new_record(self, one: _AppliedKey) -> Record:
         marks = next_marks(self._writer.time, one.seen, ranks_once=self._requests.ranks_once)
         return apply_state.new_record(self._writer, one.row, one.seen.merge(one.covered), marks)
 
-    def heard(self, peer: Peer, keys: list[_Key], results: Any, /) -> bool:  # noqa: D102
+    def heard(self, peer: Peer, keys: list[_AppliedKey], results: Any, /) -> bool:  # noqa: D102
         has_record = False
         for one, (seats, result) in zip(keys, results, strict=True):
             if self._step == "write" and one.row.is_atomic:
@@ -116,7 +116,7 @@ class RowBatch:
                     one.is_done = self._is_enough(one.votes, one.holders)
         return has_record
 
-    def _take(self, one: _Key, result: Any) -> None:
+    def _take(self, one: _AppliedKey, result: Any) -> None:
         if one.row.is_atomic:
             one.version = max(one.version, result)
         elif isinstance(result, bytes):
@@ -128,9 +128,9 @@ class RowBatch:
             one.covered = one.covered.merge(Record(result[1:], (), result[0]))
 
 
-def _loads(asks: Iterable[tuple[str, Peer, _Key, object]]) -> list[Load]:
+def _loads(asks: Iterable[tuple[str, Peer, _AppliedKey, object]]) -> list[Load]:
     """Group what to ask about each key by step and node."""
-    groups: dict[tuple[str, Peer], list[tuple[_Key, object]]] = {}
+    groups: dict[tuple[str, Peer], list[tuple[_AppliedKey, object]]] = {}
     for step, peer, one, argument in asks:
         groups.setdefault((step, peer), []).append((one, argument))
     return [

@@ -27,7 +27,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.polls import RETRY, FeedPolls
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.responses import ABSENT
 from dynafast.errors import (
@@ -54,7 +54,7 @@ Done = Callable[[Any, DynafastError | None], None]
 
 
 @dataclass(slots=True)
-class _Key:
+class _ReadKey:
     """One key of a read.
 
     Attributes:
@@ -178,7 +178,7 @@ class FeedReads(BackgroundTask):
             try:
                 if seats and isinstance(given, bytes):
                     record = Record.decode(given)
-                    if not self.runner.task(TombstoneCollection).reaped(sender, key, record):
+                    if not self.runner.task(KeyCollection).reaped(sender, key, record):
                         replica.merge(key, record)
                     result = True
                 elif seats and recalls(replica, key, given):
@@ -231,15 +231,15 @@ class _Read:
         self._replicas = self._cluster.facts.replicas
         self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
         self._epoch = self._cluster.replica.round  # the lowest in which one of the records was read
-        self._keys: list[_Key] = []
-        self._open: list[_Key] = []  # those for which this phase waits
+        self._keys: list[_ReadKey] = []
+        self._open: list[_ReadKey] = []  # those for which this phase waits
         self._awaited = 0  # responses in this phase
         self._resolving = self._over = False
 
     def begin(self, keys: list[bytes]) -> None:
         """Read this node's records, and have the other seats compare theirs."""
         cluster = self._cluster
-        readable: list[tuple[_Key, int]] = []
+        readable: list[tuple[_ReadKey, int]] = []
         size = 0
         for name in keys:
             if size >= SIZE_MAX:
@@ -247,7 +247,7 @@ class _Read:
             key = object_key(self._task.runner.requests.position(name), name)
             partition = cluster.partition_of(key)
             holders = cluster.view.holders[partition]
-            one = _Key(key, holders, len({peer.host for peer in holders}), ABSENT, ABSENT)
+            one = _ReadKey(key, holders, len({peer.host for peer in holders}), ABSENT, ABSENT)
             self._keys.append(one)
             with suppress(StoreError):  # the other seats may be enough
                 one.own = one.merged = self._own_record(key)
@@ -265,7 +265,7 @@ class _Read:
     def _own_record(self, key: bytes) -> Record:
         return self._cluster.replica.read(key) or ABSENT
 
-    def _compared(self, peer: Peer, keys: list[_Key], response: Any, _error: DynafastError | None) -> None:
+    def _compared(self, peer: Peer, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:
         if self._resolving:
             return
         epoch, rows = _confirmations(response, len(keys))
@@ -312,14 +312,14 @@ class _Read:
             self._task.ask(peer, Op.SETTLE, [[one.key for one in some]], partial(self._settled, some))
         self._advance()
 
-    def _written(self, peer: Peer, keys: list[_Key], response: Any, _error: DynafastError | None) -> None:
+    def _written(self, peer: Peer, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:
         for one, (seats, result) in zip(keys, _confirmations(response, len(keys))[1], strict=False):
             if seats and result is True and one.state is None:
                 _vote(one.synced, peer, seats)
                 self._conclude(one)
         self._advance()
 
-    def _settled(self, keys: list[_Key], response: Any, _error: DynafastError | None) -> None:
+    def _settled(self, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:
         if isinstance(response, list) and len(response) == len(keys):
             for one, state in zip(keys, response, strict=True):
                 one.state = state if _is_atomic_state(state) else None
@@ -331,7 +331,7 @@ class _Read:
             self._over = True
             self._done([one.state for one in self._keys])
 
-    def _conclude(self, one: _Key) -> bool:
+    def _conclude(self, one: _ReadKey) -> bool:
         """Give a key its state if a majority has synced it. Return whether it has one."""
         is_atomic = is_atomic_key(one.key)
         if self._is_majority(one, one.synced) and (is_decided(one.own) if is_atomic else self._is_heard(one)):
@@ -339,10 +339,10 @@ class _Read:
                 one.state = state_of(one.key, one.merged, self._cluster.facts.cluster)
         return one.state is not None
 
-    def _is_majority(self, one: _Key, votes: Votes) -> bool:
+    def _is_majority(self, one: _ReadKey, votes: Votes) -> bool:
         return has_seats(votes.items(), majority(self._replicas), one.hosts, self._replicas)
 
-    def _is_heard(self, one: _Key) -> bool:
+    def _is_heard(self, one: _ReadKey) -> bool:
         return has_seats(one.heard.items(), self._quorum, one.hosts, self._replicas)
 
 
@@ -358,9 +358,9 @@ def _vote(votes: Votes, peer: Peer, seats: int) -> None:
     votes[peer.host] = votes.get(peer.host, 0) | seats
 
 
-def _by_peer(pairs: Iterable[tuple[Peer, _Key]]) -> dict[Peer, list[_Key]]:
+def _by_peer(pairs: Iterable[tuple[Peer, _ReadKey]]) -> dict[Peer, list[_ReadKey]]:
     """Group keys by the node to ask, without the nodes that cannot be reached."""
-    groups: dict[Peer, list[_Key]] = {}
+    groups: dict[Peer, list[_ReadKey]] = {}
     for peer, one in pairs:
         groups.setdefault(peer, []).append(one)
     return {peer: keys for peer, keys in groups.items() if peer.me or peer.usable}

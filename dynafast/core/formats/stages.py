@@ -12,7 +12,7 @@ from dynafast.storage.interface import FORMAT_KEY, Batch, Family, Store
 _ENABLED = b"format.enabled"  # has the number of the format that is enabled; releases of format 3 leave it empty
 
 
-class Stage(IntEnum):
+class FormatStage(IntEnum):
     """The stages of the switch, in order. No node enters a stage before all members have reached the one before."""
 
     OLD = 0
@@ -27,31 +27,31 @@ class Stage(IntEnum):
     @property
     def stored(self) -> int:
         """The format of the store."""
-        return 2 + (self >= Stage.RAISED) + (self >= Stage.RAISED_4) + (self >= Stage.RAISED_5)
+        return 2 + (self >= FormatStage.RAISED) + (self >= FormatStage.RAISED_4) + (self >= FormatStage.RAISED_5)
 
     @property
     def enabled(self) -> int:
         """The format in which the node writes."""
-        return 2 + (self >= Stage.ENABLED) + (self >= Stage.ENABLED_4) + (self >= Stage.ENABLED_5)
+        return 2 + (self >= FormatStage.ENABLED) + (self >= FormatStage.ENABLED_4) + (self >= FormatStage.ENABLED_5)
 
 
-NEWEST_STAGE = max(Stage)
+NEWEST_STAGE = max(FormatStage)
 
 
-def load_stage(store: Store) -> Stage:
+def load_stage(store: Store) -> FormatStage:
     """Return the stage that a store remembers."""
     stored, enabled = store.read(Family.META, FORMAT_KEY), store.read(Family.META, _ENABLED)
     stored_number, enabled_number = int(stored or 2), 2 if enabled is None else int(enabled or 3)
-    stage = max(stage for stage in Stage if stage.stored <= stored_number and stage.enabled <= enabled_number)
-    return Stage.OLD if stage == Stage.RESERVED else stage
+    stage = max(stage for stage in FormatStage if stage.stored <= stored_number and stage.enabled <= enabled_number)
+    return FormatStage.OLD if stage == FormatStage.RESERVED else stage
 
 
 def save_stage(store: Store, stage: int) -> None:
     """Store a stage, if it is one of those that last. The caller syncs. Raises StoreError."""
-    if stage >= Stage.RAISED:
-        known = Stage(min(stage, NEWEST_STAGE))
+    if stage >= FormatStage.RAISED:
+        known = FormatStage(min(stage, NEWEST_STAGE))
         batch = Batch()
         batch.put(Family.META, FORMAT_KEY, b"%d" % known.stored)
-        if known >= Stage.ENABLED:
+        if known >= FormatStage.ENABLED:
             batch.put(Family.META, _ENABLED, b"%d" % known.enabled)
         store.write(batch)

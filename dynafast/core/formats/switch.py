@@ -13,7 +13,7 @@ from typing import Any
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.formats.stages import Stage, load_stage, save_stage
+from dynafast.core.formats.stages import FormatStage, load_stage, save_stage
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import NEW_FORMAT
@@ -26,23 +26,25 @@ ROUNDS = {
     "switch": ("support-5", "check", "raise", "enable", "raise-4", "enable-4", "raise-5", "enable-5"),
 }
 STEPS = {
-    **dict.fromkeys(("support-5", "support-4", "check", "release"), Stage.OLD),  # earlier releases refuse the first
-    "reserve": Stage.RESERVED,
-    "raise": Stage.RAISED,
-    "enable": Stage.ENABLED,
-    "raise-4": Stage.RAISED_4,
-    "enable-4": Stage.ENABLED_4,
-    "raise-5": Stage.RAISED_5,
-    "enable-5": Stage.ENABLED_5,
+    **dict.fromkeys(
+        ("support-5", "support-4", "check", "release"), FormatStage.OLD
+    ),  # earlier releases refuse the first
+    "reserve": FormatStage.RESERVED,
+    "raise": FormatStage.RAISED,
+    "enable": FormatStage.ENABLED,
+    "raise-4": FormatStage.RAISED_4,
+    "enable-4": FormatStage.ENABLED_4,
+    "raise-5": FormatStage.RAISED_5,
+    "enable-5": FormatStage.ENABLED_5,
 }
 # What a node tells its peers once it has reached a stage.
-FOLLOW = {"follow": Stage.ENABLED, "follow-4": Stage.ENABLED_4, "follow-5": Stage.ENABLED_5}
+FOLLOW = {"follow": FormatStage.ENABLED, "follow-4": FormatStage.ENABLED_4, "follow-5": FormatStage.ENABLED_5}
 EARLIER = "it runs an earlier release: install the current one there"
 
-Done = Callable[[Stage | None, DynafastError | None], None]
+Done = Callable[[FormatStage | None, DynafastError | None], None]
 
 
-class Upgrade(BackgroundTask):
+class FormatSwitch(BackgroundTask):
     """Answers UPGRADE, and keeps nodes of earlier releases out of a cluster that has switched.
 
     Attributes:
@@ -54,14 +56,14 @@ class Upgrade(BackgroundTask):
         super().__init__(cluster, runner)
         self._enter(load_stage(cluster.store))
 
-    def _enter(self, stage: Stage) -> None:
+    def _enter(self, stage: FormatStage) -> None:
         self.stage = stage
-        self.reserved, self.enabled = stage >= Stage.RESERVED, stage >= Stage.ENABLED
+        self.reserved, self.enabled = stage >= FormatStage.RESERVED, stage >= FormatStage.ENABLED
         self.runner.requests.reserves_prefix = self.reserved
-        self.runner.requests.new_format = stage >= Stage.RAISED
+        self.runner.requests.new_format = stage >= FormatStage.RAISED
         self.runner.requests.has_items = self.enabled
-        self.runner.requests.has_ranks = stage >= Stage.ENABLED_4
-        self.runner.requests.ranks_once = stage >= Stage.ENABLED_5
+        self.runner.requests.has_ranks = stage >= FormatStage.ENABLED_4
+        self.runner.requests.ranks_once = stage >= FormatStage.ENABLED_5
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -78,7 +80,7 @@ class Upgrade(BackgroundTask):
     def check_peer(self, hello: Mapping[Any, Any]) -> None:
         """Check the HELLO of a node of this cluster, and follow it if it has switched. Raises RefusedError."""
         known = hello.get("formats")
-        if self.stage >= Stage.RAISED and not (is_uint(known) and known >= self.stage.stored):
+        if self.stage >= FormatStage.RAISED and not (is_uint(known) and known >= self.stage.stored):
             raise RefusedError(
                 f"the cluster uses data format {self.stage.stored}, which the release of the other node does not know:"
                 " install the current release there",
@@ -88,10 +90,10 @@ class Upgrade(BackgroundTask):
         if self.runner.requests.write_guard is not None and not (isinstance(ops, list) and Op.STANDBY in ops):
             message = "this cluster is a standby, and the release of the other node would take writes: upgrade it"
             raise RefusedError(message, code="version-mismatch")
-        if is_uint(stage := hello.get("stage")) and stage >= Stage.ENABLED:
+        if is_uint(stage := hello.get("stage")) and stage >= FormatStage.ENABLED:
             self._follow(max(enabled for enabled in FOLLOW.values() if enabled <= stage))
 
-    def _follow(self, stage: Stage) -> None:
+    def _follow(self, stage: FormatStage) -> None:
         """Switch because a peer has. Its requests may be about items, whose positions depend on the format."""
         try:
             self._advance(stage)
@@ -99,7 +101,7 @@ class Upgrade(BackgroundTask):
             self.runner.requests.new_format = True
             self.runner.trace("store.refused", what="data format", error=str(error))
 
-    def _advance(self, stage: Stage) -> None:
+    def _advance(self, stage: FormatStage) -> None:
         if stage > self.stage:
             save_stage(self.cluster.store, stage)
             self._enter(stage)
@@ -112,7 +114,7 @@ class Upgrade(BackgroundTask):
     def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """UPGRADE [step, whether for all members] -> {"stage": that of this node, or the lowest of all}."""
 
-        def done(stage: Stage | None, error: DynafastError | None) -> None:
+        def done(stage: FormatStage | None, error: DynafastError | None) -> None:
             if stage is not None:
                 connection.reply(id, {"stage": stage.name.lower()})
             else:
@@ -131,9 +133,9 @@ class Upgrade(BackgroundTask):
 
     def _do(self, step: str, done: Done) -> None:
         """Do one step at this node."""
-        if step == "release" and self.stage == Stage.RESERVED:
-            self._enter(Stage.OLD)
-        if (step == "check" or STEPS[step] >= Stage.RAISED) and self.stage == Stage.OLD:
+        if step == "release" and self.stage == FormatStage.RESERVED:
+            self._enter(FormatStage.OLD)
+        if (step == "check" or STEPS[step] >= FormatStage.RAISED) and self.stage == FormatStage.OLD:
             done(None, RefusedError("it has restarted or joined since the keys were checked", code="conflict"))
             return
         try:
@@ -146,10 +148,10 @@ class Upgrade(BackgroundTask):
     def _round(self, steps: Sequence[str], done: Done) -> None:
         """Have all members do the first of *steps*, and continue with the rest if all have."""
         members = self.cluster.members()
-        stages: list[Stage] = []
+        stages: list[FormatStage] = []
         problems: list[str] = []
 
-        def heard(name: str, stage: Stage | None, error: DynafastError | None) -> None:
+        def heard(name: str, stage: FormatStage | None, error: DynafastError | None) -> None:
             if stage is None:
                 problems.append(f"{name} cannot take part: {error}")
             else:
@@ -166,7 +168,7 @@ class Upgrade(BackgroundTask):
         def answered(name: str, result: Any, error: DynafastError | None) -> None:
             told = str(result.get("stage")) if isinstance(result, dict) else ""
             error = RefusedError(EARLIER) if isinstance(error, BadRequestError) else error
-            heard(name, Stage.__members__.get(told.upper()), error)
+            heard(name, FormatStage.__members__.get(told.upper()), error)
 
         for entry in members:
             peer = self.cluster.peers[entry.id]

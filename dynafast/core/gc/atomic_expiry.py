@@ -18,7 +18,7 @@ from dynafast._ext.request import expiring
 from dynafast._ext.request.counting import has_seats, majority
 from dynafast._ext.request.expiring import Proposal
 from dynafast._ext.request.settle import settle
-from dynafast._ext.request.triage import Page, PageQueue
+from dynafast._ext.request.triage import GarbagePage, PageQueue
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
@@ -36,7 +36,7 @@ FAILURES_MAX = 6  # of one page, which is then left to the expiry index
 class _Attempt:
     """A page in flight."""
 
-    page: Page
+    page: GarbagePage
     failures: int = 0
     retry_ns: int | None = None  # None: it is not pausing
     refused_epoch: int = 0  # see `follow_refusal`
@@ -171,14 +171,14 @@ class AtomicExpiry(BackgroundTask):
         requests = self.runner.requests
         return self.cluster.clock.verified and not (requests.starting or requests.draining)
 
-    def _is_alone(self, page: Page) -> bool:
+    def _is_alone(self, page: GarbagePage) -> bool:
         own, every_seat = self.cluster.view.own, (1 << self.cluster.facts.replicas) - 1
         return len(page.peers) == 1 and all(own[partition] == every_seat for partition in page.partitions)
 
-    def _may_be_majority(self, page: Page, voters: Iterable[Peer]) -> bool:
+    def _may_be_majority(self, page: GarbagePage, voters: Iterable[Peer]) -> bool:
         return _count_hosts(voters) >= min(majority(self.cluster.facts.replicas), _count_hosts(page.peers))
 
-    def _majorities(self, page: Page, count: int, responses: Responses) -> list[bool]:
+    def _majorities(self, page: GarbagePage, count: int, responses: Responses) -> list[bool]:
         """Return for each of *count* keys whether a majority of its seats has voted."""
         replicas, hosts = self.cluster.facts.replicas, _count_hosts(page.peers)
         voters = [peer.host for peer in responses.results]

@@ -41,12 +41,12 @@ HINT_SEEKS_MAX = 64  # for one report. The partitions that they do not reach cou
 
 
 @dataclass(frozen=True, slots=True)
-class Fence:
+class Barrier:
     """A fence that every member has made durable.
 
     Attributes:
         epoch, view: the new GC epoch, and the `view_hash` that all members had.
-        marks: node id -> its `Fences.mark` at the fence.
+        marks: node id -> its `Barriers.mark` at the fence.
         busy: the hashes of the busy keys.
         unclear: the unclear partitions.
     """
@@ -62,7 +62,7 @@ class Fence:
         return [key for key in keys if xxh32_intdigest(key) not in self.busy] if self.busy else keys
 
 
-class Fences(BackgroundTask):
+class Barriers(BackgroundTask):
     """Begins fences, and takes part in those of other nodes.
 
     Attributes:
@@ -73,7 +73,7 @@ class Fences(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.on_fence: Callable[[Fence], None] = lambda _fence: None
+        self.on_fence: Callable[[Barrier], None] = lambda _fence: None
         self.problem: str | None = None
         self.healed = 0
         self._is_leading = False
@@ -140,7 +140,7 @@ class Fences(BackgroundTask):
         self._pause()
         self.runner.trace("round.failed", reason=problem)
 
-    def _succeed(self, fence: Fence) -> None:
+    def _succeed(self, fence: Barrier) -> None:
         before_ns, self._trip_ns = self._trip_ns, self.runner.now_ns - self._entered_ns
         trips_ns = SPACING_TRIPS * min(before_ns, self._trip_ns)  # one slow fence may be due to a stall
         self._spacing_ns = max(self.runner.rest_ms * 1_000_000 // FENCES_PER_REST, min(trips_ns, SPACING_MAX_NS))
@@ -198,7 +198,7 @@ class Fences(BackgroundTask):
         return found
 
 
-def _read_fence(epoch: object, view: object, reports: object) -> Fence | None:
+def _read_fence(epoch: object, view: object, reports: object) -> Barrier | None:
     """Combine the reports of all members. Return None if anything is malformed."""
     if not (is_uint(epoch) and is_uint(view) and isinstance(reports, list)):
         return None
@@ -211,4 +211,4 @@ def _read_fence(epoch: object, view: object, reports: object) -> Fence | None:
                 unclear.update(partitions)
             case _:
                 return None
-    return Fence(epoch, view, marks, frozenset(busy), frozenset(unclear))
+    return Barrier(epoch, view, marks, frozenset(busy), frozenset(unclear))

@@ -23,7 +23,7 @@ Two things could undo a deletion:
 
 A collection that fails costs nothing but time. A member that is away delays GC, and does not break it. Once the members
 have agreed to a deletion, it stays right permanently: the leader retries it until every member has done it, and a
-replica that is sent the record again does not merge it (`TombstoneCollection.reaped`).
+replica that is sent the record again does not merge it (`KeyCollection.reaped`).
 
 This task leads the collections in the partitions that this node leads, and takes part in
 those of others. It may not decide anything by the age of a record. The simulator has an injected bug for each
@@ -71,7 +71,7 @@ OBJECTIONS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class KeyAction:
     """What GC does to one key: delete its record (*actors* is None), or drop the context entries of *actors*."""
 
     key: bytes
@@ -94,15 +94,15 @@ class _Waiting:
 
 
 @dataclass(slots=True)
-class _Round:
+class _Collection:
     """A collection that this node leads."""
 
     number: int
     view: int
-    items: list[Item]
+    items: list[KeyAction]
     members: list[bytes]
     answers: dict[bytes, bytes] = field(default_factory=dict)  # node -> a HOLDS_ number for each item
-    agreed: list[Item] | None = None  # what all members have agreed to; None: not decided yet
+    agreed: list[KeyAction] | None = None  # what all members have agreed to; None: not decided yet
     unreaped: set[bytes] = field(default_factory=set)  # nodes that have not carried out the collection yet
     asked: set[bytes] = field(default_factory=set)  # those of them whose response to REAP is awaited
     again_ns: int = 0  # when to send REAP again
@@ -123,21 +123,23 @@ def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
     return tuple(sorted(actor for _, actor in oldest))
 
 
-class TombstoneCollection(BackgroundTask):
+class KeyCollection(BackgroundTask):
     """Leads the collections in some partitions, and takes part in the collections of other nodes."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._waiting: dict[bytes, _Waiting] = {}
         self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
-        self._round: _Round | None = None
+        self._round: _Collection | None = None
         self._prefetching = False  # whether the members are loading the records of the next collection
         self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
         self._next_round_ns = 0
         self._trip_ns = 0  # how long the members took to respond to the last ROUND
         self._spaced_ns = 0  # until when only a full collection begins
         self._reason: str | None = None  # why no collection could begin
-        self._news: dict[bytes, dict[bytes, Item]] = {}  # node -> deletions by earlier collections that it has missed
+        self._news: dict[
+            bytes, dict[bytes, KeyAction]
+        ] = {}  # node -> deletions by earlier collections that it has missed
         self.changed(set(range(cluster.facts.partitions)))
 
     def ops(self) -> Ops:
@@ -190,7 +192,7 @@ class TombstoneCollection(BackgroundTask):
             return False
         items = self._news.setdefault(peer, {})
         if len(items) < ROUND_KEYS_MAX:
-            items[key] = Item(key, *known)
+            items[key] = KeyAction(key, *known)
         return True
 
     def add(self, key: bytes, digest: int) -> None:
@@ -243,7 +245,9 @@ class TombstoneCollection(BackgroundTask):
         number = max(cluster.replica.round + 1, newest)
         cluster.replica.raise_round(number)
         others = [entry.id for entry in cluster.membership.members() if entry.id != cluster.own.id]
-        this = _Round(number=number, view=epochs.view_hash(cluster), items=items, members=[cluster.own.id, *others])
+        this = _Collection(
+            number=number, view=epochs.view_hash(cluster), items=items, members=[cluster.own.id, *others]
+        )
         this.answers[cluster.own.id] = bytes([HOLDS_SAME]) * len(items)
         self._round = this
         runner.trace("round.begun", number=number, keys=len(items))
@@ -261,13 +265,13 @@ class TombstoneCollection(BackgroundTask):
                 size += len(key)
         return keys
 
-    def _due(self, now_ns: int) -> tuple[list[Item], int]:
+    def _due(self, now_ns: int) -> tuple[list[KeyAction], int]:
         """Return the items of the next collection, and the newest time of anything that it would delete.
 
         Drops a record from the queue if this node has nothing to do with it, if it has changed, or if its rank still
         lies in the future. The index offers it again once it is ripe.
         """
-        items: list[Item] = []
+        items: list[KeyAction] = []
         newest = 0
         for key in self._due_keys(now_ns):
             waiting, record = self._waiting[key], None
@@ -279,12 +283,12 @@ class TombstoneCollection(BackgroundTask):
             if record is None or actors == () or record.digest() != waiting.digest or rank > self.cluster.clock.now():
                 del self._waiting[key]
             else:
-                items.append(Item(key, waiting.digest, actors))
+                items.append(KeyAction(key, waiting.digest, actors))
                 times = [time for actor, _, time in record.context if actors is None or actor in actors]
                 newest = max(newest, rank, *times)
         return items, newest
 
-    def _ask(self, this: _Round) -> None:
+    def _ask(self, this: _Collection) -> None:
         """Ask the other members, now that this node's GC epoch and records are on disk."""
         this.asked_ns = self.runner.now_ns
         request = {
@@ -298,7 +302,7 @@ class TombstoneCollection(BackgroundTask):
         if len(this.members) == 1:
             self._decide(this)
 
-    def _heard(self, this: _Round, id: bytes) -> Callable[[Any, DynafastError | None], None]:
+    def _heard(self, this: _Collection, id: bytes) -> Callable[[Any, DynafastError | None], None]:
         name = self.cluster.peers[id].name
 
         def done(result: Any, error: DynafastError | None) -> None:
@@ -326,14 +330,14 @@ class TombstoneCollection(BackgroundTask):
         random_ns = self.runner.random64() % PAUSE_RANDOM_MS * 1_000_000
         self._next_round_ns = max(self._next_round_ns, self.runner.now_ns + least_ns + random_ns)
 
-    def _space(self, this: _Round) -> None:
+    def _space(self, this: _Collection) -> None:
         """Delay the next collection by the round-trip time. One slow response does not count: it may be a stall."""
         now_ns, before_ns = self.runner.now_ns, self._trip_ns
         self._trip_ns = now_ns - this.asked_ns
         spacing_ns = SPACING_TRIPS * len(this.members) * min(before_ns, self._trip_ns)
         self._spaced_ns = now_ns + min(spacing_ns, SPACING_MAX_NS)
 
-    def _decide(self, this: _Round) -> None:
+    def _decide(self, this: _Collection) -> None:
         """Every member has responded: collect the records to which all agree."""
         self._space(this)
         if epochs.view_hash(self.cluster) != this.view:
@@ -360,7 +364,7 @@ class TombstoneCollection(BackgroundTask):
         self.runner.trace("round.agreed", number=this.number, keys=len(agreed), of=len(this.items))
         self._reap(this)
 
-    def _objection(self, this: _Round, index: int, item: Item) -> str | None:
+    def _objection(self, this: _Collection, index: int, item: KeyAction) -> str | None:
         """Return which member does not agree to collect an item, and why; None if all agree.
 
         Targets must have the record. Other members must have the same record, or nothing at all.
@@ -379,7 +383,7 @@ class TombstoneCollection(BackgroundTask):
         waiting.due_ns = self.runner.now_ns + (AGAIN_NS << waiting.tries)
         waiting.tries = min(waiting.tries + 1, AGAIN_DOUBLINGS)
 
-    def _reap(self, this: _Round) -> None:
+    def _reap(self, this: _Collection) -> None:
         """Let every member, this node too, carry out what was agreed, unless it has done so."""
         cluster = self.cluster
         items = this.agreed or []
@@ -399,7 +403,7 @@ class TombstoneCollection(BackgroundTask):
                 self.runner.call(cluster.peers[id], Op.REAP, fields, ANSWER_MS, self._done(this, id))
         self._finish(this)
 
-    def _done(self, this: _Round, id: bytes) -> Callable[[Any, DynafastError | None], None]:
+    def _done(self, this: _Collection, id: bytes) -> Callable[[Any, DynafastError | None], None]:
         def done(_result: Any, error: DynafastError | None) -> None:
             this.asked.discard(id)
             if error is None:
@@ -410,7 +414,7 @@ class TombstoneCollection(BackgroundTask):
 
         return done
 
-    def _finish(self, this: _Round) -> None:
+    def _finish(self, this: _Collection) -> None:
         if self._round is not this or this.unreaped:
             return
         for item in this.agreed or []:
@@ -444,7 +448,7 @@ class TombstoneCollection(BackgroundTask):
         self._take_away(_read_reap(fields[0]))
         self.runner.after_flush(lambda: connection.reply(id, None))
 
-    def _take_away(self, items: list[Item]) -> None:
+    def _take_away(self, items: list[KeyAction]) -> None:
         """Carry out what was agreed. Raises StoreError: a part is not done, and the leader must ask again."""
         done = []
         for item in items:
@@ -479,19 +483,19 @@ def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
     return number, view, [(key, digest) for key, digest in rows]
 
 
-def _read_reap(request: object) -> list[Item]:
+def _read_reap(request: object) -> list[KeyAction]:
     """Return the items of a REAP. Raises PeerProtocolError."""
     rows = request.get("keys") if isinstance(request, dict) else None
     if not isinstance(rows, list) or len(rows) > ROUND_KEYS_MAX:
         raise PeerProtocolError(f"a REAP must carry a map with up to {ROUND_KEYS_MAX} keys")
-    items: list[Item] = []
+    items: list[KeyAction] = []
     for row in rows:
         if not (isinstance(row, list) and len(row) == 3 and _is_object_key(row[0]) and is_uint(row[1])):
             raise PeerProtocolError("a REAP lists [key, digest, actors]")
         actors = row[2]
         if actors is not None and not (isinstance(actors, list) and all(map(is_uint, actors))):
             raise PeerProtocolError("the actors of a REAP are a list of integers, or null")
-        items.append(Item(row[0], row[1], None if actors is None else tuple(actors)))
+        items.append(KeyAction(row[0], row[1], None if actors is None else tuple(actors)))
     return items
 
 

@@ -25,14 +25,14 @@ from typing import NamedTuple
 
 from dynafast._ext.data import reaping
 from dynafast._ext.data.gc import HOLDS_SAME
-from dynafast._ext.request.triage import Page, PageQueue
+from dynafast._ext.request.triage import GarbagePage, PageQueue
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import by_key, epochs
 from dynafast.core.gc.backlog import Backlog
-from dynafast.core.gc.barrier import Fence, Fences
-from dynafast.core.gc.by_key import OBJECTIONS, TombstoneCollection
+from dynafast.core.gc.barrier import Barrier, Barriers
+from dynafast.core.gc.by_key import OBJECTIONS, KeyCollection
 from dynafast.core.gc.page_steps import WINDOW_PAGES, PageSteps, Responses, route
 from dynafast.errors import BadRequestError
 from dynafast.protocol import Op, is_uint
@@ -44,7 +44,7 @@ CONFIRMED_KEYS_MAX = 8192  # that a replica still remembers after all replicas h
 
 
 class _Witness(NamedTuple):
-    """A replica at the moment when it verified a page: its GC epoch, and its `Fences.mark`."""
+    """A replica at the moment when it verified a page: its GC epoch, and its `Barriers.mark`."""
 
     id: bytes
     epoch: int
@@ -55,24 +55,24 @@ class _Witness(NamedTuple):
 class _Verified:
     """Those *keys* of a page that all its replicas have, under one view."""
 
-    page: Page
+    page: GarbagePage
     keys: list[bytes]
     view: int
     witnesses: list[_Witness] = field(default_factory=list)
 
-    def has_same_replicas(self, fence: Fence) -> bool:
+    def has_same_replicas(self, fence: Barrier) -> bool:
         """Whether no seat has moved between the verification and the fence."""
         return self.view == fence.view
 
-    def is_intact(self, fence: Fence) -> bool:
+    def is_intact(self, fence: Barrier) -> bool:
         """Whether no replica can have lost a tombstone meanwhile, and so have taken an older value in again."""
         return all(witness.mark == fence.marks.get(witness.id) for witness in self.witnesses)
 
-    def precedes(self, fence: Fence) -> bool:
+    def precedes(self, fence: Barrier) -> bool:
         """Whether every replica has verified before it entered the fence."""
         return all(witness.epoch < fence.epoch for witness in self.witnesses)
 
-    def is_covered(self, fence: Fence) -> bool:
+    def is_covered(self, fence: Barrier) -> bool:
         """Whether the fence makes the retries of all these writes late. Nothing else could recognise them."""
         return self.page.newest <= fence.epoch
 
@@ -81,7 +81,7 @@ class _Verified:
 class _Reap:
     """The keys of a page that may go, by replica, until it has confirmed that they are gone."""
 
-    page: Page
+    page: GarbagePage
     unconfirmed: dict[Peer, list[bytes]]
     retry_ns: int | None = None  # None: the request is in flight
 
@@ -92,14 +92,14 @@ class PageCollection(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=True)
-        self._steps, self._fences = runner.task(PageSteps), runner.task(Fences)
-        self._rounds, self._backlog = runner.task(TombstoneCollection), runner.task(Backlog)
+        self._steps, self._fences = runner.task(PageSteps), runner.task(Barriers)
+        self._rounds, self._backlog = runner.task(KeyCollection), runner.task(Backlog)
         self._fences.on_fence = self._pass_fence
         self._sealed_ns = 0
         self._verifying = 0
         self._verify_ns = 0  # after a failure: when to verify again
         self._verified: list[_Verified] = []
-        self._fenced: deque[tuple[_Verified, Fence]] = deque()
+        self._fenced: deque[tuple[_Verified, Barrier]] = deque()
         self._reaps: dict[int, _Reap] = {}  # by their slot in the window
         self._failure: str | None = None  # of the last verification
         self._objection: str | None = None  # why it has left keys behind
@@ -223,7 +223,7 @@ class PageCollection(BackgroundTask):
 
     # ---- the leader reaps
 
-    def _pass_fence(self, fence: Fence) -> None:
+    def _pass_fence(self, fence: Barrier) -> None:
         waiting, self._verified = self._verified, []
         for verified in waiting:
             if not (verified.has_same_replicas(fence) and verified.is_intact(fence)):
@@ -242,7 +242,7 @@ class PageCollection(BackgroundTask):
                 self._reaps[slot] = _Reap(verified.page, shares)
                 self._ask_to_reap(slot)
 
-    def _cleared(self, verified: _Verified, fence: Fence) -> list[bytes]:
+    def _cleared(self, verified: _Verified, fence: Barrier) -> list[bytes]:
         """Return the keys that the fence lets go. Give those of unclear partitions to a round."""
         keys = fence.without_busy(verified.keys)
         if len(keys) < len(verified.keys):

@@ -21,7 +21,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.atomic_expiry import AtomicExpiry
 from dynafast.core.gc.backlog import Backlog
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import StoreError
@@ -47,7 +47,7 @@ class Sweep(BackgroundTask):
             runner.requests,
             expired=self._expiry.queue,
             tombstones=self._collection.queue,
-            trim=runner.task(TombstoneCollection).add,
+            trim=runner.task(KeyCollection).add,
             unverified=self._timekeeper.unverified,
         )
         self._offer, self._admission = self._triage.offer, runner.admission

@@ -5,7 +5,7 @@ it has been silent for much longer than it usually takes to answer. Its next ans
 suspected once at most, since its first late answer lengthens the silence that is allowed to it. Any answer to a request
 of this node counts as a sign of life. Requests of the peer do not: they do not prove that it hears this node.
 
-A link is *congested* while a long message moves on it and holds up all responses (see `Progress`). It stays open. The
+A link is *congested* while a long message moves on it and holds up all responses (see `LinkProgress`). It stays open. The
 peer is suspected only if the other nodes can serve without it, since a slow quorum is better than none.
 
 A peer whose disk does not finish a flush says so in its answers. It is suspected while that lasts, since it could not
@@ -25,7 +25,7 @@ from dynafast.core.health.alarms import Alarms, told_sentences
 from dynafast.core.health.disk_space import space_from_wire, space_to_wire
 from dynafast.core.health.doubt import Doubt
 from dynafast.core.health.hint_reports import HintReports
-from dynafast.core.health.monitor import Health
+from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, is_uint
@@ -48,7 +48,7 @@ ANSWER_MS = 10_000  # longer than `HOPELESS_NS`
 MUTE = "it accepts connections, but does not respond"
 
 
-class Watch:
+class PeerWatch:
     """How one peer usually answers, and whether an answer is due."""
 
     __slots__ = ("congested", "look_ns", "mean_ns", "peer", "sent_ns", "spread_ns", "stalled", "waits")
@@ -86,8 +86,8 @@ class FailureDetector(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._watches: dict[bytes, Watch] = {}
-        self._round: deque[Watch] = deque()  # sorted by the time of the next look
+        self._watches: dict[bytes, PeerWatch] = {}
+        self._round: deque[PeerWatch] = deque()  # sorted by the time of the next look
         self._dialled: dict[Connection, int] = {}  # connection on which no hello was answered yet -> when it was opened
         self._mute: set[bytes] = set()  # peers whose unanswered hello was logged
         self._ticked_ns = 0
@@ -105,7 +105,7 @@ class FailureDetector(BackgroundTask):
         """A peer has answered this node's hello. It is alive, and gets its first heartbeat with the next tick."""
         self._forget(peer)
         self._mute.discard(peer.id)
-        watch = self._watches[peer.id] = Watch(peer)
+        watch = self._watches[peer.id] = PeerWatch(peer)
         self._round.appendleft(watch)
         report = self.cluster.reports.get(peer.id)
         if report is not None:  # the peer may have started again, and count anew
@@ -125,7 +125,7 @@ class FailureDetector(BackgroundTask):
             return
         look_ns = max(LOOK_NS, LOOK_EACH_NS * len(self._round))
         ping_ns = max(PING_NS, PING_EACH_NS * len(self._round))
-        outliers = self.runner.task(Health).outliers
+        outliers = self.runner.task(HealthMonitor).outliers
         while self._round and self._round[0].look_ns <= now_ns:
             watch = self._round.popleft()
             if self._watches.get(watch.peer.id) is not watch or watch.peer.link is None:
@@ -159,7 +159,7 @@ class FailureDetector(BackgroundTask):
         if earlier is not None and earlier in self._round:
             self._round.remove(earlier)
 
-    def _judge(self, watch: Watch, now_ns: int) -> None:
+    def _judge(self, watch: PeerWatch, now_ns: int) -> None:
         peer, silence_ns = watch.peer, watch.silence_ns(now_ns)
         progress, patience_ns = self.runner.progress, watch.patience_ns()
         if silence_ns > patience_ns:
@@ -182,7 +182,7 @@ class FailureDetector(BackgroundTask):
             self.runner.trace("peer.silent", peer=peer.name)
             peer.link.close()
 
-    def _send(self, watch: Watch, now_ns: int) -> None:
+    def _send(self, watch: PeerWatch, now_ns: int) -> None:
         watch.waits, watch.sent_ns = True, now_ns
         requested_ns = now_ns  # `sent_ns` moves if this node is paused
 
@@ -203,7 +203,7 @@ class FailureDetector(BackgroundTask):
             warnings, space = told_sentences(result.get("warnings")), space_from_wire(result.get("disk"))
             self.cluster.hear(watch.peer.id, Report(keys, size, sequence, warnings, space))
             watch.peer.full = result.get("full") is True
-            self.runner.task(Health).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
+            self.runner.task(HealthMonitor).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
             self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.task(Doubt).hear(watch.peer, result, requested_ns)
             self.runner.task(HintReports).hear(watch.peer, result, requested_ns)
@@ -226,7 +226,7 @@ class FailureDetector(BackgroundTask):
                 "warnings": self.runner.task(Alarms).sentences(),
                 "disk": space_to_wire(self.cluster.store.space()),
                 "full": self.runner.task(Alarms).unwritable,
-                "health": self.runner.task(Health).report(),
+                "health": self.runner.task(HealthMonitor).report(),
                 "settled": self.runner.task(Doubt).is_settled(),
                 **self.runner.task(Timekeeper).report(to_peer=True),
             }

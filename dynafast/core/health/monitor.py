@@ -40,8 +40,8 @@ class Fault(Enum):
     SLOW = "this node responds much more slowly than its peers: check its CPU and its network"
 
 
-class _Report(NamedTuple):
-    """What a peer's last heartbeat has said: see `Health.report`."""
+class _HealthReport(NamedTuple):
+    """What a peer's last heartbeat has said: see `HealthMonitor.report`."""
 
     hosts: int
     slow: frozenset[bytes]
@@ -49,7 +49,7 @@ class _Report(NamedTuple):
     redis_hosts: dict[str, str]
 
 
-class Health(BackgroundTask):
+class HealthMonitor(BackgroundTask):
     """The health of this node, and the cluster's verdict on slow members, which it sets as `Peer.slow`.
 
     Attributes:
@@ -69,7 +69,7 @@ class Health(BackgroundTask):
         self.reached_hosts = 1
         self.outliers = Outliers()
         self.redis_hosts: dict[str, str] = {}
-        self._reports: dict[bytes, _Report] = {}
+        self._reports: dict[bytes, _HealthReport] = {}
         self._check_ns = self._return_ns = 0
         self._faulty_since_ns: int | None = None
         self._relay_until_ns: int | None = None
@@ -100,7 +100,7 @@ class Health(BackgroundTask):
             case [int(hosts), list(slow), dict(ports), *later] if all(map(is_uint, ports.values())):
                 told = later[1] if len(later) > 1 and isinstance(later[1], dict) else {}
                 redis_hosts = {name: host for name, host in told.items() if isinstance(host, str)}
-                self._reports[peer.id] = _Report(hosts, frozenset(filter(is_node_id, slow)), ports, redis_hosts)
+                self._reports[peer.id] = _HealthReport(hosts, frozenset(filter(is_node_id, slow)), ports, redis_hosts)
             case _:
                 self._reports.pop(peer.id, None)
 

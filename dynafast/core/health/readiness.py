@@ -3,8 +3,8 @@
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.certificate import Certificate
-from dynafast.core.health.monitor import Fault, Health
-from dynafast.core.membership.incarnations import Starts
+from dynafast.core.health.monitor import Fault, HealthMonitor
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.protocol import Status
 
 
@@ -26,7 +26,7 @@ class Readiness:
             return "starting"
         if cluster.clock.ahead:
             return Fault.CLOCK_AHEAD.value
-        if self._runner.task(Health).fault is Fault.PARTLY_CUT_OFF:
+        if self._runner.task(HealthMonitor).fault is Fault.PARTLY_CUT_OFF:
             return Fault.PARTLY_CUT_OFF.value
         reached = [entry for entry in cluster.members() if entry.id != own.id and cluster.peers[entry.id].usable]
         hosts = len({entry.host for entry in (own, *reached)})
@@ -35,7 +35,7 @@ class Readiness:
             return f"a quorum needs {needed} hosts, and this node reaches {hosts}"
         # After a start at a new IP address, DNS caches may hide this node from peers that it can reach itself. Later, a
         # peer that does not call is more likely at fault than this node.
-        if not self._was_ready and not all(self._runner.task(Starts).has_called(entry.id) for entry in reached):
+        if not self._was_ready and not all(self._runner.task(Incarnations).has_called(entry.id) for entry in reached):
             return "other nodes have not connected to this one yet"
         self._was_ready = True
         return None

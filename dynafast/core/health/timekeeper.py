@@ -45,7 +45,7 @@ _WARNINGS = {
 
 
 @dataclass(frozen=True, slots=True)
-class _Report:
+class _ClockReport:
     """The clocks of a peer, as offsets from this node's monotonic clock."""
 
     requested_ns: int
@@ -73,7 +73,7 @@ class Timekeeper(BackgroundTask):
         super().__init__(cluster, runner)
         self.unverified: set[bytes] = set()
         self._clock = cluster.clock
-        self._reports: dict[bytes, _Report] = {}
+        self._reports: dict[bytes, _ClockReport] = {}
         self._hosts = 0
         self._started_ns = self._counted_ns = self._saved_ns = 0
         self._proposed_ns: int | None = None  # when most hosts first voted for a large step
@@ -113,7 +113,7 @@ class Timekeeper(BackgroundTask):
             return
         clock, now_ns = self._clock, self.runner.now_ns
         vote_ns = max(steady_ms, system_ms) * MS - now_ns
-        self._reports[peer.id] = _Report(requested_ns, steady_ms * MS - now_ns, vote_ns, verified)
+        self._reports[peer.id] = _ClockReport(requested_ns, steady_ms * MS - now_ns, vote_ns, verified)
         if verified:
             self.unverified.discard(peer.id)
         else:

@@ -15,7 +15,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.entries import Entry, is_node_id
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.membership.incarnations import Starts
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
@@ -155,7 +155,7 @@ class Gossip(BackgroundTask):
         def done(result: Any, _error: DynafastError | None) -> None:
             if isinstance(result, dict) and result.get("same") is True:
                 self.cluster.learn([])  # writes the entries that the store has refused so far
-                self.runner.task(Starts).heard()
+                self.runner.task(Incarnations).heard()
             elif peer.link is not None:
                 self._exchange(peer)
 
@@ -173,7 +173,7 @@ class Gossip(BackgroundTask):
             if error is not None or not isinstance(result, dict):
                 return  # a later exchange asks again
             self._take(result.get("entries", []))
-            self.runner.task(Starts).heard()
+            self.runner.task(Incarnations).heard()
             want = result.get("want")
             wanted = [
                 self.cluster.membership.entries[id].to_wire()

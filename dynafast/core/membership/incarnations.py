@@ -35,7 +35,7 @@ CALL_ALONE_NS = 500_000_000  # the same in a cluster of one, where no other node
 ANSWER_MS = 1_000
 
 
-class Starts(BackgroundTask):
+class Incarnations(BackgroundTask):
     """Knows the starts of this node and of other nodes, and checks which of them may take part.
 
     Attributes:

@@ -13,7 +13,7 @@ from dynafast._ext.codec import frame
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock
 from dynafast.core.cluster.seats import Seat, pack
-from dynafast.core.formats.stages import NEWEST_STAGE, Stage, save_stage
+from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage, save_stage
 from dynafast.errors import PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.protocol import HASH_NAME, Op, Status, error_for, is_uint
@@ -79,7 +79,9 @@ def hello_in(message: list[Any]) -> dict[str, Any] | None:
     return message[2] if message[0] == Op.HELLO and len(message) == 3 and isinstance(message[2], dict) else None
 
 
-def create(store: Store, entry: Entry, facts: ClusterFacts, stage: Stage = NEWEST_STAGE) -> tuple[Identity, Entry]:
+def create(
+    store: Store, entry: Entry, facts: ClusterFacts, stage: FormatStage = NEWEST_STAGE
+) -> tuple[Identity, Entry]:
     """Create a cluster whose only node is that of *entry*. It serves every seat. All is synced to the empty *store*."""
     every = [Seat(partition, seat, 1) for partition in range(facts.partitions) for seat in range(facts.replicas)]
     entry = changed(entry, status=Status.UP, seats=pack(every))

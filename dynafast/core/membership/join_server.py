@@ -11,9 +11,9 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.entries import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.membership.gossip import Gossip
-from dynafast.core.membership.member_changes import Changes
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.errors import PeerProtocolError, RefusedError, RequestError
 from dynafast.protocol import Op, is_label
 
@@ -60,7 +60,7 @@ class JoinServer(BackgroundTask):
                 continue
             found[dead.id] = self._away_ns.get(dead.id, now_ns)
             if now_ns - found[dead.id] >= AWAY_NS:
-                self.runner.task(Changes).remove(dead, lambda _error: None, accept_loss=False, replaced=True)
+                self.runner.task(MemberChanges).remove(dead, lambda _error: None, accept_loss=False, replaced=True)
         self._away_ns = found
 
     def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -116,7 +116,7 @@ class JoinServer(BackgroundTask):
         if dead is None:
             removed(None)
         else:
-            self.runner.task(Changes).remove(dead, removed, accept_loss=False, replaced=True)
+            self.runner.task(MemberChanges).remove(dead, removed, accept_loss=False, replaced=True)
 
     def _is_only_a_dead_host(self, name: str) -> bool:
         """Whether no node ever had this name, but a host has, of which no member responds."""
@@ -128,7 +128,7 @@ class JoinServer(BackgroundTask):
 
     def _replace_host(self, connection: Connection, id: int, name: str, asker: bytes, host: str) -> None:
         """Remove all members of *host*, and admit the first node of the machine that takes its place."""
-        changes = self.runner.task(Changes)
+        changes = self.runner.task(MemberChanges)
         known = [entry for _, entry in sorted(self.cluster.membership.entries.items()) if entry.host == host]
         dead = [] if self._has_joined(asker) else [entry for entry in known if entry.member]
 
@@ -184,7 +184,7 @@ class JoinServer(BackgroundTask):
         self._promised[name] = (asker, self.runner.now_ns + RESERVE_NS)
         entries = [entry.to_wire() for _, entry in sorted(self.cluster.membership.entries.items())]
         answer = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.round, "entries": entries}
-        answer["stage"] = int(self.runner.task(Upgrade).stage)
+        answer["stage"] = int(self.runner.task(FormatSwitch).stage)
         if predecessor is not None:
             answer["replaced"] = predecessor.id
         connection.reply(id, {**answer, "time": from_ms(self.cluster.clock.steady_ms)})

@@ -1,6 +1,6 @@
 """Empties a node that was told to leave: its seats go to the targets, its hints to other nodes. Then the node ends.
 
-A leaving node is no target any more, so it gives its seats away as usual (`Give`). `HintedHandoff` delivers the hints
+A leaving node is no target any more, so it gives its seats away as usual (`TransferSender`). `HintedHandoff` delivers the hints
 whose target can be reached. This task hands the other hints to another node, which answers after a flush. When nothing
 is left, the node takes no more requests of clients, tells its peers that it has left, and ends.
 

@@ -15,7 +15,7 @@ which a member may never have seen.
 A removal is answered once more than half of the members that can be reached have it on disk, since the node that
 handles the request may be lost next.
 
-Requests are normally answered within five seconds, and the work goes on in the background (`Take`, `Leave`). An error
+Requests are normally answered within five seconds, and the work goes on in the background (`TransferReceiver`, `Leave`). An error
 says that nothing was done, except for ``uncertain``: the change was begun, and this node does not know whether it will
 last. For this reason a node passes a change on to the node concerned only if that one has just answered a PING. A
 process that was paused would otherwise find the request when it goes on, long after the administrator was told that the
@@ -57,7 +57,7 @@ LISTED_MAX = 100  # partitions that a refusal lists
 Done = Callable[[RequestError | None], None]
 
 
-class Changes(BackgroundTask):
+class MemberChanges(BackgroundTask):
     """Handles requests to change the members, and gives permits for changes that other nodes handle."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:

@@ -6,7 +6,7 @@ would then be down from the first moment. Both sides of a handover check, becaus
 
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.membership.incarnations import Starts
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.protocol import Status
 
 
@@ -25,7 +25,7 @@ def is_unreached(cluster: ClusterState, runner: BackgroundRunner) -> bool:
     if own.seats:
         return False
     callers = [entry.id for entry in cluster.members() if entry.host != own.host and entry.status is not Status.JOINING]
-    return bool(callers) and not any(map(runner.task(Starts).has_called, callers))
+    return bool(callers) and not any(map(runner.task(Incarnations).has_called, callers))
 
 
 def unreached_text(cluster: ClusterState) -> str:

@@ -14,7 +14,7 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.address import Address, host_of
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.health.monitor import REDIS_SETTINGS, Fault, Health
+from dynafast.core.health.monitor import REDIS_SETTINGS, Fault, HealthMonitor
 from dynafast.core.redis.draining import Draining
 
 # A load balancer keeps sending clients back until its probes have failed, so connections are closed repeatedly.
@@ -37,7 +37,7 @@ class Master(NamedTuple):
 class Failover:
     """Chooses the master for each Redis port of one node. A port is named by its setting, ``redis`` or ``resp``."""
 
-    def __init__(self, cluster: ClusterState, health: Health) -> None:
+    def __init__(self, cluster: ClusterState, health: HealthMonitor) -> None:
         self._cluster, self._health = cluster, health
         self._draining = Draining()
         self._named_ns: dict[str, int] = {}  # port -> when this node last named itself to a Sentinel client

@@ -7,7 +7,7 @@ from dynafast._ext.data.values import UnsupportedError, syntax_error
 from dynafast.core.redis.census import ORDINARY, Count
 from dynafast.core.redis.patterns import cursor_of, glob, scan_filter
 from dynafast.core.redis.session import Session
-from dynafast.core.redis.steps import PARTS_MAX, Page, Part, Steps
+from dynafast.core.redis.steps import PARTS_MAX, ListKeys, Part, Steps
 from dynafast.core.redis.table import LWW, NO_MULTI, READ, WRITE, Kind, Words, command
 from dynafast.protocol import ATOMIC_PREFIX, database_prefix
 
@@ -20,9 +20,9 @@ def _prefix(session: Session) -> bytes:
     return ATOMIC_PREFIX + session.prefix if session.connection.atomic else b""
 
 
-def _page(prefix: bytes, position: int) -> Generator[Page, Any, tuple[Words, int]]:
+def _page(prefix: bytes, position: int) -> Generator[ListKeys, Any, tuple[Words, int]]:
     """Return the next keys without their prefix, and the position after them; 0: there are no more."""
-    keys, position = yield Page(prefix, position)
+    keys, position = yield ListKeys(prefix, position)
     return [key[len(prefix) :] for key in keys], position
 
 
@@ -66,7 +66,7 @@ def size(session: Session, _args: Words) -> Steps:
         return session.node.census.counts().get(ORDINARY, Count()).keys
     count, position = 0, None
     while position != 0:
-        keys, position = yield Page(_prefix(session), position or 0)
+        keys, position = yield ListKeys(_prefix(session), position or 0)
         count += len(keys)
     return count
 
@@ -101,7 +101,7 @@ def flush(session: Session, args: Words, *, every: bool) -> Steps:
     for prefix in prefixes:
         position = None
         while position != 0:
-            keys, position = yield Page(prefix, position or 0)
+            keys, position = yield ListKeys(prefix, position or 0)
             for batch in _batches(keys):
                 yield from _delete(batch, atomic=bool(prefix))
     return "OK"

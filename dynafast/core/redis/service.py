@@ -20,8 +20,8 @@ from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.access import CHECK_MS, Access
 from dynafast.core.connections.closures import Closures, Limit
-from dynafast.core.formats.switch import Upgrade
-from dynafast.core.health.monitor import Health
+from dynafast.core.formats.switch import FormatSwitch
+from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_single, shaped
@@ -31,7 +31,7 @@ from dynafast.core.redis.replies import Reply, from_script
 from dynafast.core.redis.script_cache import ScriptCache
 from dynafast.core.redis.session import Services, Session
 from dynafast.core.redis.shutdown import RedisShutdown
-from dynafast.core.redis.steps import Page, Plan, Run, Survey, Turn
+from dynafast.core.redis.steps import ListKeys, Plan, Run, Survey, Turn
 from dynafast.core.redis.surveys import Surveys
 from dynafast.core.redis.table import COMMANDS, LWW, NEW_FORMAT, NO_AUTH, PATTERNS, SUBSCRIBED, WRITE, Kind, Words, find
 from dynafast.core.redis.transactions import enqueue
@@ -75,8 +75,8 @@ class Redis:
             access=access,
             channels=runner.task(Channels),
             census=Census(cluster, runner),
-            failover=Failover(cluster, runner.task(Health)),
-            upgrade=runner.task(Upgrade),
+            failover=Failover(cluster, runner.task(HealthMonitor)),
+            upgrade=runner.task(FormatSwitch),
             settings=settings,
             scripts=runner.task(ScriptCache),
             surveys=Surveys(cluster, runner),
@@ -180,7 +180,7 @@ class Redis:
 
     # ---- steps that are not about one key
 
-    def step(self, connection: RespConnection, id: int, step: Page | Run | Survey | Turn) -> None:
+    def step(self, connection: RespConnection, id: int, step: ListKeys | Run | Survey | Turn) -> None:
         """Do a step. The connection gets the response, now or later."""
         if isinstance(step, Run):
             self._run(connection, id, step)
@@ -216,7 +216,7 @@ class Redis:
         except RequestError as error:
             done(error)
 
-    def _list(self, connection: RespConnection, id: int, page: Page) -> None:
+    def _list(self, connection: RespConnection, id: int, page: ListKeys) -> None:
         cluster, scan = self._node.cluster, self._node.runner.answering(Op.SCAN)
         cursor = None
         if page.position:  # continue after all keys with a lower position

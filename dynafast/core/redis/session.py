@@ -10,7 +10,7 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.access import Access
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.failover import Failover
@@ -38,7 +38,7 @@ class Services:
     channels: Channels
     census: Census
     failover: Failover
-    upgrade: Upgrade
+    upgrade: FormatSwitch
     settings: Mapping[str, object]
     scripts: ScriptCache
     surveys: Surveys

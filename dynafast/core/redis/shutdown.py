@@ -7,7 +7,7 @@ connections are drained. After that it can get no more messages to publish, and 
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.health.monitor import Health
+from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.membership.leave import Leave
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.draining import Draining
@@ -39,7 +39,7 @@ class RedisShutdown(BackgroundTask):
         return self._is_done
 
     def _begin(self) -> None:
-        self.runner.task(Health).redis_is_closed = True
+        self.runner.task(HealthMonitor).redis_is_closed = True
         now_ns = self.runner.now_ns
         self.has_begun, self._deadline_ns = True, now_ns + LIMIT_NS
         self._awaited = list(self.connections)

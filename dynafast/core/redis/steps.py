@@ -40,7 +40,7 @@ class Turn(NamedTuple):
     key: bytes
 
 
-class Page(NamedTuple):
+class ListKeys(NamedTuple):
     """Lists stored keys with *prefix* from a *position* on the ring. The response is (keys, next position or 0)."""
 
     prefix: bytes
@@ -78,7 +78,7 @@ class Run(NamedTuple):
     seed: int = 0
 
 
-Steps = Generator[Sequence[Part] | Page | Run | Survey | Turn, Any, Reply]
+Steps = Generator[Sequence[Part] | ListKeys | Run | Survey | Turn, Any, Reply]
 
 
 class Plan(NamedTuple):

@@ -16,7 +16,7 @@ Rules that this file owns:
 * Records travel with the round number of tombstone collection that their sender had when it read them. This node does
   not merge records with a lower number than its own.
 * A tombstone that the peer lacks may just have been collected there. This node sends it only if the peer still lacks it
-  some seconds later. A record that a round has taken away is not merged again (`TombstoneCollection.reaped`).
+  some seconds later. A record that a round has taken away is not merged again (`KeyCollection.reaped`).
 """
 
 from collections.abc import Callable, Generator, Sequence
@@ -31,7 +31,7 @@ from dynafast.core.background.conversation import Ask, Await, Conversation, Conv
 from dynafast.core.background.packing import Packed, pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
@@ -267,7 +267,7 @@ class AntiEntropy(BackgroundTask):
         """Merge a record of the peer; return the digest of the result, or None if it could not be merged."""
         if not self.cluster.view.own[partition]:
             return None  # this node has given its seat away meanwhile
-        if self.runner.task(TombstoneCollection).reaped(pair.peer.id, key, record):
+        if self.runner.task(KeyCollection).reaped(pair.peer.id, key, record):
             return record.digest()
         try:
             merged = self.cluster.replica.merge(key, record)

@@ -1,7 +1,7 @@
 """Heals a node that has a corrupt SST file, from its peers.
 
 Merely removing the file would uncover older values whose deletions it held. So every partition that the file spans is
-deleted first, and streamed again by `Take`:
+deleted first, and streamed again by `TransferReceiver`:
 
 1. Push what only this node has, as far as it can be read, to the other seats.
 2. Make sure that all other seats are served, one of them from intact files, and that no other node is at this step: two
@@ -197,7 +197,7 @@ class FileRepair(BackgroundTask):
                 raise
 
     def _clear(self, partitions: list[int]) -> None:
-        """Give this node's seats of *partitions* to nobody, and delete their records. `Take` claims the seats back."""
+        """Give this node's seats of *partitions* to nobody, and delete their records. `TransferReceiver` claims the seats back."""
         cluster, replica = self.cluster, self.cluster.replica
         seats = [seat for seat in cluster.own_seats() if seat.partition in partitions]
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}

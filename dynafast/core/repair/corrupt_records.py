@@ -26,7 +26,7 @@ from dynafast.core.background.conversation import Ask, Conversation, Conversatio
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.entries import NODE_ID_SIZE
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.gc.barrier import Fences
+from dynafast.core.gc.barrier import Barriers
 from dynafast.core.repair.responses import records_of, roots_of
 from dynafast.errors import CorruptRecordError, DynafastError, RefusedError
 from dynafast.protocol import Op
@@ -97,7 +97,7 @@ class CorruptionRepair(BackgroundTask):
             return False
         self._lost.discard(object_key)
         self.cluster.replica.restore(object_key, record)
-        self.runner.task(Fences).healed += 1
+        self.runner.task(Barriers).healed += 1
         return True
 
     def _heal(self, object_key: bytes) -> None:
@@ -154,7 +154,7 @@ class CorruptionRepair(BackgroundTask):
             replica.restore(object_key, found)
         else:
             replica.forget(object_key)
-        self.runner.task(Fences).healed += 1
+        self.runner.task(Barriers).healed += 1
         self.runner.trace("record.healed", key=object_key[8:72], copies=intact, damaged_too=damaged_too)
 
     def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:

@@ -45,7 +45,7 @@ WHOLE = Range(b"", None)
 Visit = Callable[[Range], Conversation]
 
 
-class Page(NamedTuple):
+class DigestPage(NamedTuple):
     """Object key -> digest of what both nodes have in the first part of a range, and the *rest* of the range if any."""
 
     theirs: dict[bytes, int]
@@ -107,14 +107,14 @@ class Comparison:
             raise PeerProtocolError("a response to KEYS lists keys that were not asked for")
         return _up_to(theirs, keys.last), None if over else _behind(keys, max(theirs))
 
-    def page(self, keys: Range, limit: int) -> Generator[Step, Any, Page]:
+    def page(self, keys: Range, limit: int) -> Generator[Step, Any, DigestPage]:
         """List the first keys of a range at both nodes, up to *limit* at each."""
         theirs, rest = yield from self.listed(keys, limit)
         last = keys.last if rest is None else rest.after
         ours, over = self.cluster.replica.trees.keys(self.partition, self.leaf, keys.after, limit, last)
         if over:
-            return Page(theirs, dict(ours), rest)
-        return Page(_up_to(theirs, ours[-1][0]), dict(ours), _behind(keys, ours[-1][0]))
+            return DigestPage(theirs, dict(ours), rest)
+        return DigestPage(_up_to(theirs, ours[-1][0]), dict(ours), _behind(keys, ours[-1][0]))
 
     def _by_pieces(self, leaf: int, keys: Range, visit: Visit) -> Conversation:
         answer = yield from self._ask(keys, kept=True)

@@ -19,7 +19,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import MESSAGE_BYTES_MAX
 from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.entries import is_node_id
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.offers import Offers, Verdict
 from dynafast.core.repair.pieces import Range, answer_pieces
@@ -191,7 +191,7 @@ class SyncServer(BackgroundTask):
         merged: list[int | None] = []
         for key, record in records:
             try:
-                if self.runner.task(TombstoneCollection).reaped(connection.peer, key, record):
+                if self.runner.task(KeyCollection).reaped(connection.peer, key, record):
                     digest = record.digest()
                 else:
                     digest = self.cluster.replica.merge(key, record).digest()

@@ -7,7 +7,7 @@ from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import NotReadyError, Passed, catch_up, pull
 from dynafast.core.transfer.needs import Needs
-from dynafast.core.transfer.progress import Progress
+from dynafast.core.transfer.progress import TransferProgress
 from dynafast.core.transfer.scheduler import Scheduler, Step, Transfer
 from dynafast.core.transfer.space import PAUSED, must_pause, while_space_lasts
 from dynafast.core.transfer.stream import share_below, stream
@@ -27,7 +27,7 @@ class Copying:
     def __init__(self, task: BackgroundTask, scheduler: Scheduler, needs: Needs) -> None:
         self._task, self._cluster, self._runner = task, task.cluster, task.runner
         self._scheduler, self._needs = scheduler, needs
-        self.progress = Progress()
+        self.progress = TransferProgress()
 
     def clear(self, transfers: list[Transfer]) -> None:
         """Clear the ranges that hold only leftovers. From then on this node takes new writes there as extra copies."""
@@ -63,7 +63,7 @@ class Copying:
         by_source: dict[bytes, list[Transfer]] = {}
         for transfer in transfers:
             if not all(map(cluster.membership.is_member, transfer.donors)):
-                transfer.restart()  # a node without a seat has gone: `Take.changed` may not have named this partition
+                transfer.restart()  # a node without a seat has gone: `TransferReceiver.changed` may not have named this partition
             partition = transfer.partition
             source = transfer.source = transfer.donors[0] if transfer.donors else self._source(partition)
             alone = set(cluster.seats.holders(partition)) <= {cluster.own.id}

@@ -7,7 +7,7 @@ when three things are true:
 * Together they serve all N seats.
 * Nothing was written to the partition here since.
 
-A seat that moves takes its content along (`Take`), so every later owner has these records too. That is why the nodes
+A seat that moves takes its content along (`TransferReceiver`), so every later owner has these records too. That is why the nodes
 need not all have them at the same moment.
 
 One batch deletes the records and writes a new version of this node's entry. Records that are kept as hints survive: the
@@ -23,7 +23,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import push
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.errors import DynafastError, StoreError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
@@ -61,7 +61,7 @@ class Drop(BackgroundTask):
         if not self._due or now_ns < self._next_ns or self._conversations.full:
             return
         self._next_ns = now_ns + LOOK_NS
-        taking = self.runner.task(Take)
+        taking = self.runner.task(TransferReceiver)
         due: dict[int, list[Peer]] = {}
         for partition in sorted(self._due):
             if self._due[partition][0] > now_ns or partition in self._busy or taking.busy(partition):
@@ -173,7 +173,7 @@ class Drop(BackgroundTask):
     def _drop(self, partitions: list[int], roots: dict[int, int | None]) -> None:
         cluster, runner = self.cluster, self.runner
         left = [p for p in partitions if self._is_unwanted(p) and cluster.replica.mode(p) != MODE_NONE]
-        left = [p for p in left if not runner.task(Take).busy(p)]  # this node was given a seat since
+        left = [p for p in left if not runner.task(TransferReceiver).busy(p)]  # this node was given a seat since
         left = [p for p in left if cluster.replica.trees.root(p) == roots[p]]  # not written to since
         while left:
             batch = Batch(frees_space=True)

@@ -3,7 +3,7 @@
 from dynafast.core.background.meter import Meter
 
 
-class Progress:
+class TransferProgress:
     """Estimates what is left from what has arrived. Keys are hashed, so all parts of the ring hold about as much."""
 
     def __init__(self) -> None:

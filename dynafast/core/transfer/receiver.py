@@ -26,7 +26,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.transfer.blockers import Blockers
 from dynafast.core.transfer.copying import Copying
 from dynafast.core.transfer.needs import Needs
-from dynafast.core.transfer.progress import Progress
+from dynafast.core.transfer.progress import TransferProgress
 from dynafast.core.transfer.scheduler import Scheduler, Step, Steps, Transfer
 from dynafast.core.transfer.seating import Seating
 from dynafast.core.transfer.space import PAUSED
@@ -60,7 +60,7 @@ def _catch_up(transfer: Transfer) -> Steps:
             return
 
 
-class Take(BackgroundTask):
+class TransferReceiver(BackgroundTask):
     """Starts and ends the transfers to this node, as the members and their seats change."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -118,7 +118,7 @@ class Take(BackgroundTask):
                 self._start(partition)
         self._note_pause()
         if not self._transfers:
-            self._copying.progress = Progress()
+            self._copying.progress = TransferProgress()
             return
         idle = sorted(partition for partition, one in self._transfers.items() if not one.busy and one.queued is None)
         transfers = [self._transfers[partition] for partition in idle]

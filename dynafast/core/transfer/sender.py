@@ -1,4 +1,4 @@
-"""Gives seats away: the owner's side of a hand-over. The other side is `Take`: a target asks for a seat.
+"""Gives seats away: the owner's side of a hand-over. The other side is `TransferReceiver`: a target asks for a seat.
 
 Rules that this file owns (docs/internals/architecture.md, "Seats"):
 
@@ -27,10 +27,10 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
-from dynafast.core.membership.member_changes import Changes
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.membership.reachability import may_seat
 from dynafast.core.transfer.claim import Claim
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.errors import PeerProtocolError, StoreError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import Batch
@@ -41,7 +41,7 @@ REMIND_NS = 1_000_000_000
 ANSWER_MS = 3_000
 
 
-class Give(BackgroundTask):
+class TransferSender(BackgroundTask):
     """Gives seats away."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -109,7 +109,7 @@ class Give(BackgroundTask):
             case _:
                 raise PeerProtocolError(f"REMIND must list at most {GIFTS_MAX} [partition, seat, k]")
         if not self.runner.task(Gossip).lacks(removals):  # else wait for gossip and the next reminder
-            self.runner.task(Take).remind(connection.peer, gifts)
+            self.runner.task(TransferReceiver).remind(connection.peer, gifts)
         connection.reply(id, None)
 
     def _give(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -128,7 +128,7 @@ class Give(BackgroundTask):
                 raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
         cluster, runner = self.cluster, self.runner
         asker = connection.peer
-        gives = runner.task(Changes).is_surely_member() and may_seat(cluster, asker)
+        gives = runner.task(MemberChanges).is_surely_member() and may_seat(cluster, asker)
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
         batch = Batch()
         answer: list[Seat] = []

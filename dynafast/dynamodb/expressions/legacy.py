@@ -19,7 +19,7 @@ from dynafast.dynamodb.data.values import (
 from dynafast.dynamodb.errors import ValidationError, invalid
 from dynafast.dynamodb.expressions import key_conditions, paths
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, Node
-from dynafast.dynamodb.expressions.updates import Action, Update
+from dynafast.dynamodb.expressions.updates import UpdateAction, UpdateExpression
 
 ENTRIES_MAX = ITEM_MAX // 3  # in one parameter: more attributes than fit an item
 
@@ -148,24 +148,24 @@ def _check_values(operator: str, values: list[Value]) -> None:
         )
 
 
-def update(entries: dict[str, Any]) -> Update:
+def update(entries: dict[str, Any]) -> UpdateExpression:
     """``AttributeUpdates``."""
     _check_count("AttributeUpdates", entries)
     for name in entries:
         check_name(name)
     values = normal_item({name: entry["Value"] for name, entry in entries.items() if "Value" in entry})
     actions = [((name,), _action(entry.get("Action", "PUT"), values.get(name))) for name, entry in entries.items()]
-    return Update(actions, mismatch="Type mismatch for attribute to update")
+    return UpdateExpression(actions, mismatch="Type mismatch for attribute to update")
 
 
-def _action(verb: str, value: Value | None) -> Action:
+def _action(verb: str, value: Value | None) -> UpdateAction:
     if value is None:
         if verb != "DELETE":
             raise invalid("Only DELETE action is allowed when no attribute value is specified")
-        return Action("REMOVE")
+        return UpdateAction("REMOVE")
     kind = type_of(value)
     if verb == "DELETE" and kind not in SETS:
         raise invalid(f"DELETE action with value is not supported for the type {kind}")
     if verb == "ADD" and kind not in (*SETS, "N", "L"):
         raise invalid(f"ADD action is not supported for the type {kind}")
-    return Action("SET" if verb == "PUT" else verb, Node(VALUE, (value,)))
+    return UpdateAction("SET" if verb == "PUT" else verb, Node(VALUE, (value,)))

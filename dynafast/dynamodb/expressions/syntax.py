@@ -102,7 +102,7 @@ _TOKEN = re.compile(r"[A-Za-z][A-Za-z0-9_]*|[#:][A-Za-z0-9_]+|[1-9][0-9]*|<>|<=|
 
 
 @v_args(inline=True)
-class _Builder(Transformer[Token, Node]):
+class _ExpressionBuilder(Transformer[Token, Node]):
     """Builds nodes while the parser reduces, without recursion. Each method is a rule of the grammar."""
 
     def condition(self, node: Node) -> Node:
@@ -162,7 +162,11 @@ class _Builder(Transformer[Token, Node]):
 
 
 _PARSER = Lark(
-    _GRAMMAR, parser="lalr", lexer="basic", start=["condition", "update", "projection"], transformer=_Builder()
+    _GRAMMAR,
+    parser="lalr",
+    lexer="basic",
+    start=["condition", "update", "projection"],
+    transformer=_ExpressionBuilder(),
 )
 
 

@@ -33,14 +33,14 @@ class TooLarge(ValidationError):
     default_message = "Item size to update has exceeded the maximum allowed size"
 
 
-class Action(NamedTuple):
+class UpdateAction(NamedTuple):
     """What happens at a path: SET, REMOVE, ADD or DELETE. All but REMOVE have an operand."""
 
     verb: str
     operand: Node | None = None
 
 
-class Update:
+class UpdateExpression:
     """Actions at paths that do not overlap. Operands and list indexes refer to the item as it was before any of them.
 
     Args:
@@ -48,7 +48,7 @@ class Update:
         mismatch: the message if ADD or DELETE meets a value of another type.
     """
 
-    def __init__(self, actions: list[tuple[paths.Path, Action]], mismatch: str = WRONG_TYPE) -> None:
+    def __init__(self, actions: list[tuple[paths.Path, UpdateAction]], mismatch: str = WRONG_TYPE) -> None:
         self.tree = paths.merge(path for path, _ in actions)
         self.actions = dict(actions)
         self._mismatch = mismatch
@@ -143,19 +143,22 @@ def _evaluate(node: Node, item: Item, room: int) -> Value:
     return {"N": (numbers.add if name == "+" else numbers.subtract)(left["N"], right["N"])}
 
 
-def compile_update(scope: Scope) -> Update | None:
+def compile_update(scope: Scope) -> UpdateExpression | None:
     """The request's ``UpdateExpression``, if it has one."""
     return scope.compile("UpdateExpression", "update", _build)
 
 
-def _build(tree: Node, scope: Scope) -> Update:
+def _build(tree: Node, scope: Scope) -> UpdateExpression:
     operators: list[Node] = []  # their faults are reported after those of the paths
     actions = [
-        (scope.path(path), Action(clause.operator, *[scope.bind(operand, operators.append) for operand in operands]))
+        (
+            scope.path(path),
+            UpdateAction(clause.operator, *[scope.bind(operand, operators.append) for operand in operands]),
+        )
         for clause in tree.operands
         for path, *operands in (action.operands for action in clause.operands)
     ]
-    update = Update(actions)
+    update = UpdateExpression(actions)
     for _, (verb, operand) in actions:
         if operand is not None and verb != "SET":
             _check_change(verb, type_of(operand.operands[0]))

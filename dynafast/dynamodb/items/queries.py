@@ -21,7 +21,7 @@ SHARDS_MAX_COUNT = 32  # that a scan reads together
 Rows = list[tuple[bytes, bytes, int]]
 
 
-class Page(NamedTuple):
+class ItemPage(NamedTuple):
     """The items that a request evaluates, and its ``LastEvaluatedKey``."""
 
     items: list[Sized]
@@ -95,16 +95,16 @@ class _Reader:
         self.full = len(self.items) == self._limit or self._size >= PAGE_SIZE
         return self.full
 
-    def page(self, context: Context) -> Operation[Page]:
+    def page(self, context: Context) -> Operation[ItemPage]:
         """Return what was collected. As at Amazon, a full page has a last key even if nothing follows."""
         if self._index is None:
             yield from catalog.confirm_read(context, self._table)
         elif not (yield from catalog.has_index(context, self._table, self._index)):
             raise ValidationError(f"The table does not have the specified index: {self._index.name}")
         if not self.full:
-            return Page(self.items, None)
+            return ItemPage(self.items, None)
         names = self._table.key.names + (self._index.key.names if self._index else ())
-        return Page(self.items, {name: self.items[-1].attributes[name] for name in names})
+        return ItemPage(self.items, {name: self.items[-1].attributes[name] for name in names})
 
 
 def is_new(listed: set[Address], item: Address) -> bool:
@@ -128,7 +128,7 @@ def _place(table: Table, index: Index | None, key: Item) -> bytes:
 
 def query(
     context: Context, table: Table, index: Index | None, partition: Value, condition: Any, **options: Any
-) -> Operation[Page]:
+) -> Operation[ItemPage]:
     """Do as `read_range` for a partition key, and a condition on the sort key as `keys.bounds` takes it."""
     return read_range(context, table, index, keys.bounds(partition, condition), **options)
 
@@ -143,7 +143,7 @@ def read_range(
     start_key: Item | None = None,
     limit: int | None = None,
     whole: bool = False,
-) -> Operation[Page]:
+) -> Operation[ItemPage]:
     """Return a page of a table or an index, for a range of names within one partition, ordered by sort key.
 
     *start_key* is the last key of the previous page. *whole*: return all attributes, not just the projected ones.
@@ -168,7 +168,7 @@ def scan(
     start_key: Item | None = None,
     limit: int | None = None,
     whole: bool = False,
-) -> Operation[Page]:
+) -> Operation[ItemPage]:
     """Do as `read_range` for one of so many *segments*, ordered by the hash of the partition key."""
     reader = _Reader(table, index, limit, whole=whole)
     start, stop = keys.part_bounds(segment, segments)

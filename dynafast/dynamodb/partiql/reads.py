@@ -200,7 +200,7 @@ class Select:
 
     def _read(
         self, context: Context, bounds: _Range | None, start: Item | None, limit: int | None
-    ) -> Operation[queries.Page]:
+    ) -> Operation[queries.ItemPage]:
         table, index = self._table, self._index
         if bounds is None:
             return queries.scan(context, table, index, start_key=start, limit=limit, whole=self._whole)

@@ -131,7 +131,7 @@ def _negated(negation: Token | None, node: Node) -> Node:
 
 
 @v_args(inline=True)
-class _Builder(Transformer[Token, Parsed]):
+class _StatementBuilder(Transformer[Token, Parsed]):
     """Builds a statement while the parser reduces, without recursion. Each method is a rule of the grammar."""
 
     def select(
@@ -234,7 +234,9 @@ class _Builder(Transformer[Token, Parsed]):
 @cache
 def _parser() -> Lark:
     keywords = "".join(f'{name}: "{name.lstrip("_")}"i\n' for name in _KEYWORDS.split())
-    return Lark(f"{_GRAMMAR}{keywords}%ignore /{_IGNORED}/", parser="lalr", lexer="basic", transformer=_Builder())
+    return Lark(
+        f"{_GRAMMAR}{keywords}%ignore /{_IGNORED}/", parser="lalr", lexer="basic", transformer=_StatementBuilder()
+    )
 
 
 def _syntax_error(text: str, error: UnexpectedInput) -> ValidationError:

@@ -174,15 +174,17 @@ class Trees:
             )
         return Node("attribute_type", (operand, Node(VALUE, ({"S": _TYPES[name]},))), is_call=True)
 
-    def update(self, changes: tuple[Node, ...]) -> updates.Update:
+    def update(self, changes: tuple[Node, ...]) -> updates.UpdateExpression:
         """Return the update that SET and REMOVE clauses make."""
-        return updates.Update([(change.operands[0].operands, self._action(*change.operands)) for change in changes])
+        return updates.UpdateExpression(
+            [(change.operands[0].operands, self._action(*change.operands)) for change in changes]
+        )
 
-    def _action(self, path: Node, operand: Node | None = None) -> updates.Action:
+    def _action(self, path: Node, operand: Node | None = None) -> updates.UpdateAction:
         if operand is None:
-            return updates.Action("REMOVE")
+            return updates.UpdateAction("REMOVE")
         if operand.operator not in _SET_FUNCTIONS:
-            return updates.Action("SET", self._operand(operand, "Update"))
+            return updates.UpdateAction("SET", self._operand(operand, "Update"))
         name, at = operand.operator.upper(), position(operand)
         if len(operand.operands) != 2:
             raise ValidationError(f"{name} must have exactly two arguments{at}")
@@ -191,4 +193,4 @@ class Trees:
             raise ValidationError(f"The first argument to {name} must equal the assignment value{at}")
         if members.operator not in _LITERALS or type_of(value := self.value(members)) not in SETS:
             raise ValidationError(f"The second argument to {name} must be a value with type SET{at}")
-        return updates.Action(_SET_FUNCTIONS[str(operand.operator)], Node(VALUE, (value,)))
+        return updates.UpdateAction(_SET_FUNCTIONS[str(operand.operator)], Node(VALUE, (value,)))

@@ -128,7 +128,7 @@ class Update(Check):
 
     expressions = ("UpdateExpression", "ConditionExpression")
 
-    def __init__(self, request: Json, *, update: updates.Update | None = None, **options: Any) -> None:
+    def __init__(self, request: Json, *, update: updates.UpdateExpression | None = None, **options: Any) -> None:
         self._given = update  # that of a PartiQL statement
         super().__init__(request, **options)
 

@@ -98,7 +98,7 @@ class _Read:
         """The options that `queries` takes for every page."""
         return {"start_key": self.start, "limit": self.limit, "whole": self.whole}
 
-    def respond(self, page: queries.Page) -> Json:
+    def respond(self, page: queries.ItemPage) -> Json:
         """Filter and project a page."""
         items = page.items
         if self.filter is not None:

@@ -20,7 +20,7 @@ import orjson
 import structlog
 import uvloop
 
-from dynafast._ext.dynamodb.connections import Connection, Request
+from dynafast._ext.dynamodb.connections import HttpConnection, HttpRequest
 from dynafast._ext.dynamodb.sized import forget_parsed
 from dynafast.address import Address
 from dynafast.dynamodb import errors
@@ -81,11 +81,11 @@ def _request_id(headers: _Headers, body: bytes) -> str | None:
     return f"{invocation.decode('latin-1')}/{zlib.crc32(body, zlib.crc32(headers[b'x-amz-target'])):x}"
 
 
-def _is_encrypted(request: Request) -> bool:
+def _is_encrypted(request: HttpRequest) -> bool:
     return request.transport.get_extra_info("sslcontext") is not None
 
 
-def _endpoint(request: Request) -> str:
+def _endpoint(request: HttpRequest) -> str:
     """Return the address by which the client has reached the gateway. SDKs assume HTTPS unless it has a scheme."""
     own = Address(*request.transport.get_extra_info("sockname")[:2])
     host = request.headers.get(b"host", b"").decode("latin-1") or str(own)
@@ -102,7 +102,7 @@ class Application:
         self._bodies = self._values = 0  # bytes and values of the requests in flight
         self._id_prefix, self._ids = secrets.token_hex(18).upper().encode(), count()
 
-    def handle(self, request: Request) -> Handling[tuple[int, bytes, bytes]]:
+    def handle(self, request: HttpRequest) -> Handling[tuple[int, bytes, bytes]]:
         """Return the response to a request."""
         began, id = time.monotonic(), b"%b%016X" % (self._id_prefix, next(self._ids))
         operation, kind, status, outcome = "", _JSON, 200, metrics.OK
@@ -127,7 +127,7 @@ class Application:
         lines = b"content-type: %b\r\nx-amz-crc32: %d\r\nx-amzn-requestid: %b\r\n" % (kind, zlib.crc32(body), id)
         return status, lines, body
 
-    def _perform(self, request: Request, operation: str) -> Handling[bytes]:
+    def _perform(self, request: HttpRequest, operation: str) -> Handling[bytes]:
         """Return the body of a successful response. The request's body is read only once its sender is admitted."""
         headers = request.headers
         token, region = _credentials(headers)
@@ -158,7 +158,7 @@ class Application:
             self._values -= body.values
             forget_parsed()
 
-    def _check_health(self, request: Request) -> Handling[bytes]:
+    def _check_health(self, request: HttpRequest) -> Handling[bytes]:
         """Respond to a load balancer. HAProxy uses OPTIONS by default."""
         if request.method not in (b"GET", b"HEAD", b"OPTIONS") or request.path != b"/":
             raise errors.UnknownOperation("Requests must use POST")
@@ -166,7 +166,7 @@ class Application:
             raise errors.ServiceUnavailable("The gateway cannot reach any node", healthy=False)
         return b'{"healthy":true}'
 
-    def _read(self, request: Request) -> Handling[bytes]:
+    def _read(self, request: HttpRequest) -> Handling[bytes]:
         """Return the request's body, decompressed. It counts as in flight while it arrives."""
         encoding = request.headers.get(b"content-encoding", b"").lower()
         inflater = None if encoding in (b"", b"identity") else Inflater(encoding)
@@ -191,7 +191,7 @@ class Application:
         finally:
             self._bodies -= len(body)
 
-    def _check_origin(self, request: Request) -> None:
+    def _check_origin(self, request: HttpRequest) -> None:
         """Refuse what a browser sends for another site. Only other programs omit the header Host."""
         headers = request.headers
         if self._loopback and not is_local(headers.get(b"host", b"localhost").decode("latin-1")):
@@ -209,7 +209,7 @@ def serve(listener: Listener, gateway: Gateway, counts: metrics.Metrics, ready: 
         ConfigError: the certificate cannot be read.
     """
     application, tls = Application(gateway, counts, loopback=listener.loopback), listener.tls()
-    connections: set[Connection] = set()
+    connections: set[HttpConnection] = set()
 
     async def run() -> None:
         loop, stopping = asyncio.get_running_loop(), asyncio.Event()
@@ -218,7 +218,7 @@ def serve(listener: Listener, gateway: Gateway, counts: metrics.Metrics, ready: 
         async with gateway.running():
             gc.freeze()  # spares every full collection the modules and the grammar
             gc.set_threshold(GC_COUNT)
-            connect: Any = partial(Connection, application.handle, connections)
+            connect: Any = partial(HttpConnection, application.handle, connections)
             server = await loop.create_server(connect, sock=listener.socket, ssl=tls, backlog=BACKLOG_COUNT)
             ready(listener.url)
             await stopping.wait()

@@ -26,18 +26,18 @@ class Position(NamedTuple):
     offset: int = 0
 
 
-class Page(NamedTuple):
+class RecordPage(NamedTuple):
     """Records with their positions, and the position after them; None: the shard is closed there."""
 
     records: list[tuple[Position, StreamRecord]]
     next: Position | None
 
 
-def read(key: bytes, start: Position, limit: int) -> Operation[Page]:
+def read(key: bytes, start: Position, limit: int) -> Operation[RecordPage]:
     """Return the next records of a shard. Raises `TrimmedDataAccess`."""
     found = yield from batches.following(key, start.batch, min(limit + 1, BATCHES_MAX_COUNT))
     if not found:
-        return Page([], start)
+        return RecordPage([], start)
     while found[0].number > max(start.batch, 1):  # a range is no snapshot: it may have passed a batch before that came
         if (earlier := (yield from batches.get(key, start.batch or found[0].number - 1))) is None:
             break
@@ -51,14 +51,14 @@ def read(key: bytes, start: Position, limit: int) -> Operation[Page]:
         if is_missing(batch, at):
             break
         if batch.final:
-            return Page(records, None)
+            return RecordPage(records, None)
         for offset in range(at.offset, len(batch.records)):
             size += batch.records[offset].size
             if len(records) == limit or (records and size > PAGE_SIZE):
-                return Page(records, Position(batch.number, offset))
+                return RecordPage(records, Position(batch.number, offset))
             records.append((Position(batch.number, offset), batch.records[offset]))
         at = Position(batch.number + 1)
-    return Page(records, at)
+    return RecordPage(records, at)
 
 
 def is_missing(batch: Batch, at: Position) -> bool:

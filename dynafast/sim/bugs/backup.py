@@ -9,7 +9,7 @@ from dynafast.copies.backups.files import Summary
 from dynafast.copies.backups.series import Backups
 from dynafast.copies.sources import StateSource
 from dynafast.core.copies import apply_state
-from dynafast.core.copies.apply import Applying
+from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.page_reads import _Page
 from dynafast.sim.bugs.feed import REPORT_W
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
@@ -72,7 +72,7 @@ BUGS = {
         "restore-over-a-collected-key", instead(apply_state, "without_used_version", lambda row, *_: row)
     ),
     "new-cluster-renumbers": harm(
-        "collection-during-a-first-restore", instead(Applying, "_is_pristine", lambda _: False)
+        "collection-during-a-first-restore", instead(Applier, "_is_pristine", lambda _: False)
     ),
     "restore-beyond-prefix": harm("restore-of-a-prefix", instead(restoring, "_stored_prefixes", lambda _: (b"",))),
     "exact-beyond-prefix": harm("restore-of-a-prefix", around(sink, "Listing", lambda listing, ask, _: listing(ask))),

@@ -2,18 +2,18 @@
 
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.leave import Leave
-from dynafast.core.membership.member_changes import Changes
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.transfer import space
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, during, instead
 
 BUGS = {
     "cancel-before-sync": Bug(
-        "power-cut-after-a-leave-was-cancelled", ("refused-is-not-done",), during(Changes, "_stay", WITHOUT_SYNC)
+        "power-cut-after-a-leave-was-cancelled", ("refused-is-not-done",), during(MemberChanges, "_stay", WITHOUT_SYNC)
     ),
     "cancel-overtakes-leave": Bug(
         "leave-cancelled-before-it-is-accepted",
         ("refused-is-not-done",),
-        instead(Changes, "_may_yet_leave", lambda _changes: False),
+        instead(MemberChanges, "_may_yet_leave", lambda _changes: False),
     ),
     "cancel-after-draining": Bug(
         "leave-cancelled-too-late", ("story: stopping",), instead(Leave, "can_cancel", lambda _leave: True)

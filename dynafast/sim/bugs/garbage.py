@@ -6,8 +6,8 @@ from dynafast._ext.data import reaping, replica
 from dynafast._ext.data.record import NEVER
 from dynafast.core.gc import barrier, epochs
 from dynafast.core.gc.atomic_expiry import AtomicExpiry
-from dynafast.core.gc.barrier import Fence, Fences
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.barrier import Barrier, Barriers
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection, _ReapedPages, _Verified
 from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.gc.sweep import Sweep
@@ -25,7 +25,7 @@ def _always(owner: object, rule: str) -> Patch:
 
 
 def _unreported(kind: str) -> Patch:
-    return instead(Fences, kind, lambda *_: set())
+    return instead(Barriers, kind, lambda *_: set())
 
 
 def _without_reserve(module: object) -> Patch:
@@ -37,7 +37,7 @@ def _without_grace(init: Function, sweep: Any, *given: object) -> None:
     sweep._offer = lambda key, record, _filed: sweep._triage.offer(key, record, NEVER)
 
 
-def _take_changed_records(due: Function, rounds: TombstoneCollection, now_ns: int) -> object:
+def _take_changed_records(due: Function, rounds: KeyCollection, now_ns: int) -> object:
     for key, waiting in rounds._waiting.items():
         if (record := rounds.cluster.replica.read(key)) is not None:
             waiting.digest = record.digest()
@@ -64,13 +64,13 @@ BUGS = {
     "fence-without-hints": revives("hint-arrives-before-the-fence", _unreported("_hinted")),
     "fence-without-leftovers": revives("former-owner-at-the-fence", _unreported("_left_over")),
     "fence-without-corruption": reaps_early("corrupt-at-the-fence", _unreported("_corrupt")),
-    "reap-busy": reaps_early("request-in-flight-at-the-fence", instead(Fence, "without_busy", lambda _, keys: keys)),
-    "fence-before-sync": reaps_early("fence-before-its-sync", during(Fences, "_handle_fence", WITHOUT_SYNC)),
+    "reap-busy": reaps_early("request-in-flight-at-the-fence", instead(Barrier, "without_busy", lambda _, keys: keys)),
+    "fence-before-sync": reaps_early("fence-before-its-sync", during(Barriers, "_handle_fence", WITHOUT_SYNC)),
     "reap-above-fence": reaps_early("fence-older-than-the-tombstone", _always(_Verified, "is_covered")),
     "fence-at-now": Bug(
         "slow-put-across-a-fence",
         ("story: the put is on time",),
-        instead(Fences, "_next_epoch", lambda fences, _newest: fences.cluster.clock.now()),
+        instead(Barriers, "_next_epoch", lambda fences, _newest: fences.cluster.clock.now()),
     ),
     "reap-unchecked": Bug("written-before-the-reap", ("story: the new value survives",)),
     "forget-reaped": Bug("repair-during-a-reap", ("story: does not spread",), instead(_ReapedPages, "add", nothing)),
@@ -81,7 +81,7 @@ BUGS = {
         "tombstone-beside-an-earlier-release", _always(PageCollection, "_knows_pages")
     ),
     "round-takes-changed": reaps_early(
-        "deleted-again-before-its-round", around(TombstoneCollection, "_due", _take_changed_records)
+        "deleted-again-before-its-round", around(KeyCollection, "_due", _take_changed_records)
     ),
     # The next bugs concern the expiry of atomic values.
     "expire-at-first-replica": Bug("expiry-without-the-first-replica", ("story: the value is deleted",)),

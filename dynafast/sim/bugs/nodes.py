@@ -13,15 +13,15 @@ from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.links import Links
 from dynafast.core.gc import epochs
-from dynafast.core.gc.barrier import Fences
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.barrier import Barriers
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import _Verified
 from dynafast.core.gc.sweep import Sweep
 from dynafast.core.health import timekeeper
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.gossip import Gossip
-from dynafast.core.membership.incarnations import Starts
-from dynafast.core.membership.member_changes import Changes
+from dynafast.core.membership.incarnations import Incarnations
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.repair import corrupt_files, corrupt_records
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.corrupt_files import FileRepair
@@ -32,7 +32,7 @@ from dynafast.core.requests import ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer import stream
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.sender import Give
+from dynafast.core.transfer.sender import TransferSender
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, around, during, instead, nothing
 from dynafast.storage.interface import Batch, Family
 
@@ -106,11 +106,11 @@ def _drop_undeliverable(go_on: Function, handoff: HintedHandoff, delivery: Any, 
 
 def _offer_if_leader(init: Function, sweep: Any, *given: object) -> None:
     init(sweep, *given)
-    offer, leads = sweep._offer, sweep.runner.task(TombstoneCollection).leads
+    offer, leads = sweep._offer, sweep.runner.task(KeyCollection).leads
     sweep._offer = lambda key, *more: offer(key, *more) if leads(sweep.cluster.partition_of(key)) else NEVER
 
 
-def _hear_targets_only(objection: Function, gc: TombstoneCollection, collection: Any, index: int, item: Any) -> object:
+def _hear_targets_only(objection: Function, gc: KeyCollection, collection: Any, index: int, item: Any) -> object:
     targets = gc.cluster.targets(gc.cluster.partition_of(item.key))
     return objection(gc, replace(collection, members=[id for id in collection.members if id in targets]), index, item)
 
@@ -145,10 +145,10 @@ BUGS = {
         "power-cut-after-hints-were-delivered",
         (*LOST, *BACK, "receipts-true"),
         during(SyncServer, "_merge", WITHOUT_SYNC),
-        during(TombstoneCollection, "_answer_round", WITHOUT_SYNC),
+        during(KeyCollection, "_answer_round", WITHOUT_SYNC),
     ),
     "reap-targets-only": Bug(
-        "hint-delivered-long-after-a-deletion", BACK, around(TombstoneCollection, "_objection", _hear_targets_only)
+        "hint-delivered-long-after-a-deletion", BACK, around(KeyCollection, "_objection", _hear_targets_only)
     ),
     "late-frame": Bug("frame-delayed-past-a-reaping", BACK, instead(SyncServer, "_check_round", nothing)),
     "count-nodes": Bug(
@@ -196,7 +196,7 @@ BUGS = {
     "count-starts": Bug(
         "restored-after-one-start",
         (*LOST, *BACK, "comes-to-rest: a change is in progress", "story: finds it out"),
-        instead(Starts, "_is_old", lambda _, start, known: start.generation < known.generation),
+        instead(Incarnations, "_is_old", lambda _, start, known: start.generation < known.generation),
     ),
     "send-before-write": Bug("put-after-one-that-the-disk-refused", (*SAME_DOT, "story: no replica has")),
     # The next bugs concern writes that a client sends again (docs/internals/architecture.md, "Retries").
@@ -215,8 +215,8 @@ BUGS = {
     "late-put": Bug(
         "repeated-after-a-reaping",
         (*BACK, "story: the retry is refused"),
-        around(TombstoneCollection, "_due", lambda due, *given: (due(*given)[0], 0)),
-        instead(Fences, "_next_epoch", lambda fences, _newest: fences.cluster.replica.round + 1),
+        around(KeyCollection, "_due", lambda due, *given: (due(*given)[0], 0)),
+        instead(Barriers, "_next_epoch", lambda fences, _newest: fences.cluster.replica.round + 1),
         instead(_Verified, "is_covered", lambda *_: True),
     ),
     # The next bugs concern values that end.
@@ -230,7 +230,7 @@ BUGS = {
         (*LOST, *BACK, "receipts-true", "comes-to-rest: lists the members", "story: nobody mistakes"),
         around(Links, "linked", _link_to_anybody),
         around(Links, "hello", _answer_for_anybody),
-        instead(Starts, "_is_old", nothing),
+        instead(Incarnations, "_is_old", nothing),
     ),
     "list-one-replica": Bug(
         "scan-at-a-stale-replica",
@@ -243,7 +243,9 @@ BUGS = {
     # A removed node lives on, and counts towards a quorum that readers do not meet.
     "give-to-unaware": Bug("seat-beside-a-removed-node", LOST, instead(Gossip, "check_heard", nothing)),
     "give-while-cut-off": Bug(
-        "seat-from-a-removed-node", LOST, during(Give, "_give", instead(Changes, "is_surely_member", lambda _: True))
+        "seat-from-a-removed-node",
+        LOST,
+        during(TransferSender, "_give", instead(MemberChanges, "is_surely_member", lambda _: True)),
     ),
     "repair-awaits-own-seat": Bug(
         "record-corrupted-while-its-seat-moves",
@@ -355,7 +357,7 @@ BUGS = {
     "serve-after-give": Bug(
         "write-at-a-node-that-gave-its-seat",
         (*LOST, *BACK, "context-true", "comes-to-rest: does not own", "story: one seat is no quorum"),
-        during(Give, "_give", instead(ClusterState, "change_own", nothing)),
+        during(TransferSender, "_give", instead(ClusterState, "change_own", nothing)),
     ),
     # The next bugs concern last write wins.
     "keep-outranked": Bug("puts-beside-an-overwrite", WRONG),

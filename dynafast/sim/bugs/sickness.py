@@ -1,6 +1,6 @@
 """The injected bugs that make a sick machine worse than a dead one, or take a healthy one for sick."""
 
-from dynafast.core.background.link_progress import Progress
+from dynafast.core.background.link_progress import LinkProgress
 from dynafast.core.health.outliers import Outliers
 from dynafast.sim.bugs.patches import Bug, Function, around, instead, nothing
 from dynafast.sim.machines.host import Process
@@ -20,5 +20,5 @@ BUGS = {
         around(Outliers, "record", lambda record, outliers, peer, took_ns, _busy_ns: record(outliers, peer, took_ns)),
     ),
     "update-at-full-disk": Bug("updates-beside-a-full-disk", ("sick-serves: update",)),
-    "ignore-progress": Bug("one-link-narrow", ("sick-is-repaired",), instead(Progress, "tick", nothing)),
+    "ignore-progress": Bug("one-link-narrow", ("sick-is-repaired",), instead(LinkProgress, "tick", nothing)),
 }

@@ -10,7 +10,7 @@ from dynafast.copies import mirror
 from dynafast.copies.mirror import Mirror
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.copies import apply, apply_state
-from dynafast.core.copies.apply import Applying
+from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.responses import ABSENT
 from dynafast.sim.bugs.feed import REPORT_W
@@ -33,7 +33,7 @@ def _fresh_dots(begin: Function, request: Any) -> None:
     begin(request)
 
 
-def _agree_blindly(change: Function, task: Applying, writer: Any, row: Any, _: int, held: Register, stamp: int) -> Any:
+def _agree_blindly(change: Function, task: Applier, writer: Any, row: Any, _: int, held: Register, stamp: int) -> Any:
     return change(task, writer, row, held.version, held, stamp)
 
 
@@ -86,17 +86,17 @@ BUGS = {
     "failover-without-hints": bug("failover-before-a-handoff", instead(Mirror, "_await_hints", skipped())),
     "skip-expired": bug("state-has-expired", around(Mirror, "_apply", _skip_expired)),
     "fresh-dots": bug("request-arrives-again", around(apply._Request, "begin", _fresh_dots)),
-    "unordered-agreements": bug("request-arrives-again-without-pages", during(Applying, "_change", _UNLISTED)),
-    "late-apply": bug("request-arrives-after-gc", instead(Applying, "is_late", lambda *_: False)),
+    "unordered-agreements": bug("request-arrives-again-without-pages", during(Applier, "_change", _UNLISTED)),
+    "late-apply": bug("request-arrives-after-gc", instead(Applier, "is_late", lambda *_: False)),
     "restore-twice": lowering(
         "restore-arrives-again-without-pages", instead(apply_state, "has_arrived", lambda *_: False)
     ),
     "apply-at-one-replica": bug("restore-without-majority", instead(apply, "has_seats", lambda *_: True)),
-    "apply-before-sync": bug("power-cut-after-a-restore", during(Applying, "_load", WITHOUT_SYNC)),
+    "apply-before-sync": bug("power-cut-after-a-restore", during(Applier, "_load", WITHOUT_SYNC)),
     "ignore-generation": bug("mirror-is-replaced", _UNCHECKED),
-    "check-at-leader-only": bug("request-spans-promotion", during(Applying, "_load", _UNCHECKED)),
+    "check-at-leader-only": bug("request-spans-promotion", during(Applier, "_load", _UNCHECKED)),
     "trust-late-read": bug("read-spans-promotion", instead(apply._Request, "_needs_recheck", lambda _: False)),
-    "agree-blindly": bug("agreement-spans-promotion", around(Applying, "_change", _agree_blindly)),
+    "agree-blindly": bug("agreement-spans-promotion", around(Applier, "_change", _agree_blindly)),
     "standby-takes-writes": bug("standby-restarts-and-grows", instead(Standby, "_refuses", lambda *_: False)),
     "role-before-sync": bug("standby-restarts-and-grows", during(Standby, "_answer", WITHOUT_SYNC)),
     "tell-no-newcomer": bug("standby-restarts-and-grows", instead(Standby, "linked", nothing)),
@@ -127,13 +127,13 @@ BUGS = {
     "page-keeps-old-versions": page("failback"),
     "page-unordered": page("request-arrives-again"),
     "page-applied-twice": page("restore-arrives-again"),
-    "page-after-gc": page("page-arrives-after-gc", instead(Applying, "_is_stale", lambda *_: False)),
+    "page-after-gc": page("page-arrives-after-gc", instead(Applier, "_is_stale", lambda *_: False)),
     "page-reuses-version": page("page-with-a-collected-version"),
     "page-over-differences": page("page-at-a-replica-without-a-write"),
     "page-overwrites": lowering("page-meets-other-writes"),
     "page-without-promise": page("page-meets-other-writes"),
     "page-accepted-below": page("page-meets-other-writes"),
     "page-promised-below": page("page-meets-a-higher-promise"),
-    "page-promise-before-sync": page("power-cut-within-a-page", during(Applying, "_load", _AT_ONCE)),
+    "page-promise-before-sync": page("power-cut-within-a-page", during(Applier, "_load", _AT_ONCE)),
     "page-trusts-short-scan": page("page-among-other-keys"),
 }

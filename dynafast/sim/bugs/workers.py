@@ -1,14 +1,14 @@
 """The injected bugs of replacing a whole machine."""
 
 from dynafast.core.membership.join_server import JoinServer
-from dynafast.core.membership.member_changes import Changes
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.sim.bugs.patches import Bug, instead, nothing
 
 BUGS = {
     "replace-part-of-a-live-host": Bug(
         "machine-with-a-live-worker-is-not-replaced",
         ("story: no worker is removed",),
-        instead(Changes, "check_replaceable", nothing),
+        instead(MemberChanges, "check_replaceable", nothing),
     ),
     "replace-a-host-twice": Bug(
         "late-request-to-replace-a-machine",

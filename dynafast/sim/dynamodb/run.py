@@ -10,7 +10,7 @@ from dynafast.sim.dynamodb import restores, streams, workload
 from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Outcome, Persistent, complete
 from dynafast.sim.dynamodb.history import COLORS, ITEMS
 from dynafast.sim.dynamodb.workload import Request, Workload
-from dynafast.sim.dynamodb.writes import Alter, Resendable, Write
+from dynafast.sim.dynamodb.writes import Alter, ItemWrite, Resendable
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.run import Phases, Simulation
 
@@ -84,8 +84,10 @@ class User:
         kinds = VOLATILE_KINDS if group.volatile else KINDS
         kind = random.choices(list(kinds), list(kinds.values()))[0]
         requests: dict[str, Request] = {
-            "write": Write(load, group, {items[0]: random.choice([*actions, "require"])}),
-            "transact": Write(load, group, {item: random.choice([*actions, *actions, "require"]) for item in items}),
+            "write": ItemWrite(load, group, {items[0]: random.choice([*actions, "require"])}),
+            "transact": ItemWrite(
+                load, group, {item: random.choice([*actions, *actions, "require"]) for item in items}
+            ),
             "get": partial(workload.get, group, items[0]),
             "get together": partial(workload.get_together, group, items),
             "query": partial(workload.query, group),

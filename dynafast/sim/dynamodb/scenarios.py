@@ -22,7 +22,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.history import COLORS
 from dynafast.sim.dynamodb.workload import TABLE, Request, Workload
-from dynafast.sim.dynamodb.writes import Actions, Alter, Write
+from dynafast.sim.dynamodb.writes import Actions, Alter, ItemWrite
 
 BOTH = {0: "append", 1: "append"}
 STEPS_MAX_COUNT = 20  # between two stalls; requests take more only while they wait for a lock
@@ -98,9 +98,9 @@ class Script:
         """Return a new DeleteTable."""
         return Alter(self.group, create=False)
 
-    def write(self, actions: Actions) -> Write:
+    def write(self, actions: Actions) -> ItemWrite:
         """Return a new write."""
-        return Write(self.load, self.group, actions)
+        return ItemWrite(self.load, self.group, actions)
 
     def get(self, item: int) -> Request:
         """Return a read."""

@@ -49,7 +49,7 @@ class Change(NamedTuple):
 
 
 @dataclass(slots=True)
-class Period:
+class StreamPeriod:
     """One stream of the table, and what has been read from it.
 
     Attributes:
@@ -117,7 +117,7 @@ class Subscriber:
     """Its methods are requests, which are sent one at a time, and may be repeated until they succeed."""
 
     def __init__(self, load: Workload) -> None:
-        self.periods: list[Period] = []
+        self.periods: list[StreamPeriod] = []
         self._load = load
 
     @property
@@ -134,7 +134,7 @@ class Subscriber:
             yield from catalog.outlast_leases()
         stream = (yield from loaded(context)).stream
         assert stream is not None
-        self.periods.append(Period(stream.arn, self._load.now()))
+        self.periods.append(StreamPeriod(stream.arn, self._load.now()))
 
     def disable(self, context: Context) -> Operation[None]:
         """Switch it off."""
@@ -156,7 +156,7 @@ class Subscriber:
         self._load.made.append(Made(*_key(MORTAL), id, None, began, self._load.now()))
         yield from fail_on_mortal(table, context)
 
-    def read(self, context: Context, period: Period | None = None) -> Operation[None]:
+    def read(self, context: Context, period: StreamPeriod | None = None) -> Operation[None]:
         """Read the latest stream to its present end."""
         period = period or self.periods[-1]
         described = yield from _call(context, "DescribeStream", StreamArn=period.arn)
@@ -183,7 +183,7 @@ class Subscriber:
             self._check_writes(period)
             _check_replay(period, (yield from _scan(context)) if period.ended == FOREVER else None)
 
-    def _check_writes(self, period: Period) -> None:
+    def _check_writes(self, period: StreamPeriod) -> None:
         for made in self._load.made:
             if period.began <= made.ended and made.began <= period.ended:
                 changes = period.changes.get((made.group, made.item), [])
@@ -219,7 +219,7 @@ def _is_unpublished(table: Table, held: envelope.State | envelope.Lock) -> bool:
     return isinstance(held, envelope.Lock) or any(record.stream in table.open_streams for record in held.outbox)
 
 
-def _check_order(period: Period) -> None:
+def _check_order(period: StreamPeriod) -> None:
     ids = [change.id for changes in period.changes.values() for change in changes]
     if len(set(ids)) < len(ids):
         raise ViolationError("stream-once", f"a record is doubled: {dict(period.changes)}")
@@ -232,7 +232,7 @@ def _check_order(period: Period) -> None:
             raise ViolationError("stream-chained", f"an old image of {key} is not the previous new one: {changes}")
 
 
-def _check_replay(period: Period, table: dict[Key, str] | None) -> None:
+def _check_replay(period: StreamPeriod, table: dict[Key, str] | None) -> None:
     """Check that the records lead from the subscriber's scan to the *table*; None: the stream has ended."""
     for key in sorted({*period.changes, *(period.scanned or ()), *(table or ())}):
         changes = period.changes.get(key, [])

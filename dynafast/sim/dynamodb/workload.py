@@ -134,7 +134,7 @@ def _read(
         return None
 
 
-def _by_item(page: queries.Page) -> dict[int, str]:
+def _by_item(page: queries.ItemPage) -> dict[int, str]:
     found = {int(item.attributes["item"]["N"]): value_of(item) for item in page.items}
     if len(found) < len(page.items):
         raise ViolationError("listed-once", f"a page has an item twice: {page.items}")

@@ -114,7 +114,7 @@ def _after(action: str, old: str, id: str) -> str | None:
     return "" if action == "delete" or (action == "toggle" and old) else f"{old}{id},"
 
 
-class Write(Resendable):
+class ItemWrite(Resendable):
     """A write of one item, or a transaction on several."""
 
     def __init__(self, load: Workload, group: Group, actions: Actions) -> None:

@@ -13,9 +13,9 @@ from dynafast.client.results import GetResult, PutResult
 from dynafast.errors import DynafastError, PeerProtocolError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.checks.atomic import Operation
-from dynafast.sim.explore.clients import Client
+from dynafast.sim.explore.clients import TrialClient
 from dynafast.sim.explore.cluster import Cluster
-from dynafast.sim.explore.history import DAY_S, History, Read, Shown, Write
+from dynafast.sim.explore.history import DAY_S, History, Read, Shown, TrialWrite
 from dynafast.sim.explore.schedule import Begin, Setup
 from dynafast.sim.machines.world import EPOCH_MS, MS
 from dynafast.sim.workloads.programs import waits
@@ -33,7 +33,7 @@ class Scene:
     setup: Setup
     key: bytes
     history: History
-    writes: dict[object, Write] = field(default_factory=dict)
+    writes: dict[object, TrialWrite] = field(default_factory=dict)
 
 
 class LibraryCall:
@@ -43,7 +43,7 @@ class LibraryCall:
         is_writing: whether its latest request changes the key.
     """
 
-    def __init__(self, scene: Scene, begin: Begin, client: Client) -> None:
+    def __init__(self, scene: Scene, begin: Begin, client: TrialClient) -> None:
         self.scene, self.begin, self.client = scene, begin, client
         self.is_writing = False
         self.number = ord(begin.client) - ord("A") + 1
@@ -87,7 +87,7 @@ class OrdinaryCall(LibraryCall):
 
     _tickets: tuple[Ticket, ...] = ()  # of the latest request, and of the copies that it races
     _sent_ns = 0
-    _write: Write | None = None  # the write that has no outcome yet
+    _write: TrialWrite | None = None  # the write that has no outcome yet
     _shown: Shown | None = None  # what the latest context stands for
     _count = 0  # of its writes
 
@@ -133,11 +133,11 @@ class OrdinaryCall(LibraryCall):
         if self._write is not None:
             self._write.refused = outcome != "uncertain"
 
-    def _new_write(self, request: Request) -> Write:
+    def _new_write(self, request: Request) -> TrialWrite:
         _, value, context, id = request.fields
         options: dict[str, Any] = request.options or {}
         self._count += 1
-        write = self.scene.writes[id] = Write(
+        write = self.scene.writes[id] = TrialWrite(
             self.begin.client + (str(self._count) if self._count > 1 else ""),
             self._sent_ns,
             overwrite="overwrite" in options,
@@ -158,7 +158,7 @@ class OrdinaryCall(LibraryCall):
         elif isinstance(response, GetResult):
             self._shown, writes = {}, self.scene.writes
             for version in response.versions:
-                write = writes.get(version.write_id) or writes.get(version.value) or Write(repr(version.value), 0)
+                write = writes.get(version.write_id) or writes.get(version.value) or TrialWrite(repr(version.value), 0)
                 left_ms = to_ms(version.end) - EPOCH_MS - now_ns // MS if version.end else 0
                 self._shown[write] = round(left_ms / 1000 / DAY_S)
             strict = self.begin.r >= QUORUM and not response.receipt.fallbacks
@@ -219,7 +219,7 @@ class RedisCall:
     def __init__(self, scene: Scene, begin: Begin) -> None:
         self._scene, self._kind = scene, begin.kind
         cluster, value = scene.cluster, begin.client.encode()
-        self.write = Write(begin.client, cluster.now_ns, overwrite=True, delete=begin.kind == "redis-del")
+        self.write = TrialWrite(begin.client, cluster.now_ns, overwrite=True, delete=begin.kind == "redis-del")
         scene.writes[value] = self.write
         scene.history.writes.append(self.write)
         words = [b"DEL", scene.key] if self.write.delete else [b"SET", scene.key, value]

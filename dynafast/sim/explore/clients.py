@@ -5,7 +5,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from dynafast._ext.client.core import Close, Core, Open, Write
+from dynafast._ext.client.core import Close, Core, Open, Send
 from dynafast._ext.client.exchange import Wait
 from dynafast._ext.client.link import Link, Ticket
 from dynafast._ext.client.messages import Request
@@ -24,7 +24,7 @@ EARLIER_OPTIONS = frozenset(
 )
 
 
-class _WatchedCore(Core):
+class _TrialCore(Core):
     """Reports each request that it sends, and keeps the first ring that it has read."""
 
     on_send: Callable[[Request, Ticket], None]
@@ -47,7 +47,7 @@ class _WatchedCore(Core):
             super().refresh()
 
 
-class Client:
+class TrialClient:
     """A client that makes one call in each trial. Its connections open at once, and last from trial to trial.
 
     To give it an outdated ring, the shell changes which node is behind each address.
@@ -66,7 +66,7 @@ class Client:
         self._rank = 0  # that its puts ask for; 0: none
         self._script: Generator[Any, None, None]
         self.wait: Wait | None = None
-        self.core = _WatchedCore(self._addresses, timeout_s=1, clock=self._now_s, random=Random(0))  # noqa: S311 - must be repeatable
+        self.core = _TrialCore(self._addresses, timeout_s=1, clock=self._now_s, random=Random(0))  # noqa: S311 - must be repeatable
         self.core.on_send = nothing
         self.core.refresh()
         self._perform_effects()
@@ -129,7 +129,7 @@ class Client:
     def _perform_effects(self) -> None:
         while effects := self.core.effects():
             for effect in effects:
-                if isinstance(effect, Write):
+                if isinstance(effect, Send):
                     self._write(effect.link)
                 elif isinstance(effect, Open):
                     self._open(effect.link)

@@ -28,7 +28,7 @@ from dynafast.sim.explore.schedule import Setup
 from dynafast.sim.explore.wires import Channel, Receiver, Wire
 from dynafast.sim.machines.disk import Disk, bare, record_of
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
-from dynafast.sim.scenarios.cluster import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 from dynafast.storage.interface import NEW_FORMAT
 
 TICK_NS = 300 * MS  # as for an idle node
@@ -43,7 +43,7 @@ _placing = lru_cache(maxsize=8)(place)
 @cache
 def _founded(nodes: int, data_format: int) -> tuple[list[Disk], int]:
     """Return the disks of a new cluster with one partition, in preference order, and the time at which it stopped."""
-    stage = Stage(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format)
+    stage = ScenarioCluster(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format)
     stage.begin()
     return [host.disk.copy() for host in stage.holders(KEY) + stage.others(KEY)], stage.world.now
 

@@ -10,7 +10,7 @@ DAY_S = 86_400
 
 
 @dataclass(slots=True, eq=False)
-class Write:
+class TrialWrite:
     """A put, delete or touch, with all its retries.
 
     Attributes:
@@ -39,7 +39,7 @@ class Write:
         return self.ttl_ns // (DAY_S * SECOND)
 
 
-Shown = dict[Write, int]  # the write of each value, and the TTL that it had left, in whole days
+Shown = dict[TrialWrite, int]  # the write of each value, and the TTL that it had left, in whole days
 
 
 @dataclass(slots=True, eq=False)
@@ -66,13 +66,13 @@ class History:
     """
 
     clock_error_ns: int
-    writes: list[Write] = field(default_factory=list)
+    writes: list[TrialWrite] = field(default_factory=list)
     reads: list[Read] = field(default_factory=list)
     atomic: list[Operation] = field(default_factory=list)
     outcomes: list[tuple[str, str]] = field(default_factory=list)
     rank_error_ns: int = 0
 
 
-def names(writes: "Shown | set[Write]") -> str:
+def names(writes: "Shown | set[TrialWrite]") -> str:
     """Return the names of some writes, for a message."""
     return "{" + " ".join(sorted(write.name for write in writes)) + "}"

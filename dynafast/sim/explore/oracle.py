@@ -19,7 +19,7 @@ from typing import NamedTuple
 from dynafast.sim.checks.atomic import describe, linearizable
 from dynafast.sim.checks.excuses import Excuse
 from dynafast.sim.checks.orders import FOREVER
-from dynafast.sim.explore.history import History, Read, Write, names
+from dynafast.sim.explore.history import History, Read, TrialWrite, names
 
 # The exceptions that the guarantees make.
 RETRIED_OVERWRITE = Excuse.RETRIED_OVERWRITE.label  # timestamps decide whether it beats an earlier write
@@ -29,7 +29,7 @@ EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY, CROSSED_IN_FORMAT_4)
 OF_CROSSINGS = ("lost", "revived", "stale", "no-order", "merge-not-associative")
 REMEMBERED_WRITES = 4
 
-Order = dict[Write, set[Write]]  # for each write, all that come before it
+Order = dict[TrialWrite, set[TrialWrite]]  # for each write, all that come before it
 
 
 class Finding(NamedTuple):
@@ -42,9 +42,9 @@ class Finding(NamedTuple):
 class Explanation(NamedTuple):
     """A read is right if the writes *before* come before *winner*, and those *after* come after it."""
 
-    winner: Write
-    before: set[Write]
-    after: set[Write]
+    winner: TrialWrite
+    before: set[TrialWrite]
+    after: set[TrialWrite]
 
 
 def judge(history: History) -> Finding | None:
@@ -101,7 +101,7 @@ class _Oracle:
             self.ancestors[write] = _with_earlier(seen, self.ancestors)
             self.order[write] = _with_earlier(earlier, self.order)
 
-    def _is_ordered(self, first: Write, second: Write) -> bool:
+    def _is_ordered(self, first: TrialWrite, second: TrialWrite) -> bool:
         """Whether *second*, which began after *first* was acknowledged, must count as the later one."""
         if second.began - first.acked > self.rank_error_ns:
             return True
@@ -133,7 +133,7 @@ class _Oracle:
             return Finding("no-order", f"no single order of the writes explains all reads: {shown}")
         return None
 
-    def _check_replaced(self, read: Read, due: set[Write]) -> Finding | None:
+    def _check_replaced(self, read: Read, due: set[TrialWrite]) -> Finding | None:
         """Check that a read shows nothing that was replaced by a write that it shows or must see."""
         for value in read.shown:
             for write in self.writes:
@@ -144,7 +144,7 @@ class _Oracle:
                         return _finding("stale", read, f"the overwrite {write.name} is later than {value.name}")
         return None
 
-    def _may_be_stranded(self, write: Write) -> bool:
+    def _may_be_stranded(self, write: TrialWrite) -> bool:
         if STRANDED_RETRY not in self.exceptions or not write.retried:
             return False
         return sum(other is not write and other.acked > write.began for other in self.writes) > REMEMBERED_WRITES
@@ -162,7 +162,7 @@ class _Oracle:
                 return _finding("expired", read, f"the TTL of {value.name} is over")
         return None
 
-    def _explanations(self, read: Read, reflected: set[Write]) -> Iterator[Explanation]:
+    def _explanations(self, read: Read, reflected: set[TrialWrite]) -> Iterator[Explanation]:
         """Yield an explanation for each overwrite that can be the winner of a read."""
         overwrites = {write for write in reflected if write.overwrite}
         for winner in self.writes:
@@ -172,7 +172,7 @@ class _Oracle:
                 if _fits(self.order, explanation):
                     yield explanation
 
-    def _missing(self, read: Read, reflected: set[Write], winner: Write | None) -> set[Write]:
+    def _missing(self, read: Read, reflected: set[TrialWrite], winner: TrialWrite | None) -> set[TrialWrite]:
         """Return the writes whose absence from a read has no reason, unless they come before its *winner*."""
         explained = set(read.shown)
         for write in reversed(self.writes):
@@ -184,7 +184,7 @@ class _Oracle:
                     explained.update(write.saw)
         return reflected - explained
 
-    def _may_have_expired(self, write: Write, read: Read) -> bool:
+    def _may_have_expired(self, write: TrialWrite, read: Read) -> bool:
         expiry = write.began + write.ttl_ns - self.error_ns
         if any(write in (touch.saw or ()) and _must_see(read, touch) for touch in self.touches):
             # Another read may have missed the touch. Its context then covers the value without showing it.
@@ -192,7 +192,7 @@ class _Oracle:
         return expiry < read.ended
 
 
-def _must_see(read: Read, write: Write) -> bool:
+def _must_see(read: Read, write: TrialWrite) -> bool:
     return write.acked != FOREVER if read.final else read.strict and write.strict and write.acked < read.began
 
 
@@ -200,7 +200,7 @@ def _finding(name: str, read: Read, reason: str) -> Finding:
     return Finding(name, f"{read.name} shows {names(read.shown)}, but {reason}")
 
 
-def _with_earlier(writes: Iterable[Write], order: Order) -> set[Write]:
+def _with_earlier(writes: Iterable[TrialWrite], order: Order) -> set[TrialWrite]:
     """Return *writes*, and all that come before any of them."""
     found = set(writes)
     return found.union(*[order[write] for write in found])

@@ -12,7 +12,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.explore.calls import AtomicCall, LibraryCall, OrdinaryCall, RedisCall, Scene
-from dynafast.sim.explore.clients import Client
+from dynafast.sim.explore.clients import TrialClient
 from dynafast.sim.explore.cluster import Cluster
 from dynafast.sim.explore.history import History
 from dynafast.sim.explore.laws import broken_law
@@ -46,12 +46,12 @@ class Rig:
         for writer in self.past_writers:
             writer.requests.send(frame(hello(None, None)))
             writer.flush()
-        self._clients: dict[str, Client] = {}
+        self._clients: dict[str, TrialClient] = {}
 
-    def client(self, name: str) -> Client:
+    def client(self, name: str) -> TrialClient:
         """Return the client with that name."""
         if name not in self._clients:
-            self._clients[name] = Client(self.cluster, name)
+            self._clients[name] = TrialClient(self.cluster, name)
         return self._clients[name]
 
 

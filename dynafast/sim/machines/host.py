@@ -22,8 +22,8 @@ from dynafast.errors import PeerProtocolError, StoreError
 from dynafast.protocol import Status
 from dynafast.shell.sleeping import Sleep
 from dynafast.shell.stalling import CHECK_NS, stalled
-from dynafast.shell.sync_interval import FlushInterval
-from dynafast.shell.tick_loop import Duties
+from dynafast.shell.sync_interval import SyncInterval
+from dynafast.shell.tick_loop import TickLoop
 from dynafast.sim.checks.clocks import NEVER, ClockWatch, offset_of
 from dynafast.sim.checks.derived import check_derived, check_digests
 from dynafast.sim.checks.history import ViolationError
@@ -130,7 +130,7 @@ class Host:
 
     def found(self, facts: ClusterFacts) -> None:
         """Create a cluster, in which this machine's node serves every seat."""
-        stage = min(stage for stage in stages.Stage if stage.enabled == self.options.format)
+        stage = min(stage for stage in stages.FormatStage if stage.enabled == self.options.format)
         self.boot(*create(self.disk, self.first_entry(), facts, stage))
 
     def first_entry(self) -> Entry:
@@ -313,10 +313,10 @@ class Process:
         )
         self.node.process = self
         self.id = own.id
-        self._duties = Duties(
+        self._duties = TickLoop(
             self.node,
             uniform=self._rng.uniform,
-            interval=None if host.options.group else FlushInterval(host.options.interval_bytes),
+            interval=None if host.options.group else SyncInterval(host.options.interval_bytes),
             pump=self.pump,
             dial=self._dial,
             flush=self._flush,

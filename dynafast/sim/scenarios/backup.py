@@ -39,7 +39,7 @@ class Vault(Pair):
     workload = "backup"
 
     def begin(self) -> None:
-        """See `Stage`."""
+        """See `ScenarioCluster`."""
         super().begin()
         self.operator = Operator(self.source)
 

@@ -17,7 +17,7 @@ from dynafast.sim.faults.operators import OperatorRequest, ask, enter, start_ove
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, World
-from dynafast.sim.recorder import Film
+from dynafast.sim.recorder import Recorder
 from dynafast.sim.run import SETUP_NS, Simulation, seldom_collected
 
 _Function = TypeVar("_Function", bound=Callable[..., None])
@@ -39,7 +39,7 @@ def shaped(**options: int | None) -> Callable[[_Function], _Function]:
     return decorate
 
 
-class Stage:
+class ScenarioCluster:
     """A cluster, and the steps that a scenario can take with it."""
 
     workload = ""  # whose rules its scenarios are about
@@ -47,21 +47,21 @@ class Stage:
 
     @classmethod
     @seldom_collected()
-    def play(cls, function: Callable[[Self], None], film: Film | None) -> str:
+    def play(cls, function: Callable[[Self], None], recorder: Recorder | None) -> str:
         """Play a scenario on a new cluster, and return the digest of the run. Raises ViolationError."""
-        stage = cls(film=film, **vars(function).get("options", {}))
-        stage.begin()
-        function(stage)
-        stage.finish()
-        return stage.world.digest()
+        cluster = cls(recorder=recorder, **vars(function).get("options", {}))
+        cluster.begin()
+        function(cluster)
+        cluster.finish()
+        return cluster.world.digest()
 
-    def __init__(self, *, film: Film | None = None, **given: Any) -> None:
-        world, given = World(1, write=None if film is None else film.write), USUAL | self.OPTIONS | given
+    def __init__(self, *, recorder: Recorder | None = None, **given: Any) -> None:
+        world, given = World(1, write=None if recorder is None else recorder.write), USUAL | self.OPTIONS | given
         options = replace(draw(world, nodes=given["nodes"] or 1, ops=1, faults=()), **given)
         self.world = world
         self.sim = Simulation(options, world)
-        if film is not None:
-            film.watch(self.sim)
+        if recorder is not None:
+            recorder.watch(self.sim)
         self._histories: dict[bytes, KeyHistory] = {}
         self._ids = (number.to_bytes(16, "big") for number in count(1))
         self._sent: dict[bytes, list[Any]] = {}
@@ -357,7 +357,7 @@ class Stage:
             raise ViolationError("story", what)
 
 
-def expect_outcome(stage: Stage, *values: bytes) -> None:
+def expect_outcome(cluster: ScenarioCluster, *values: bytes) -> None:
     """Let the cluster heal, and check that `KEY` has these values."""
-    found = stage.outcome(KEY)
-    stage.expect(found == sorted(values), f"the outcome is {list(values)}, not {found}")
+    found = cluster.outcome(KEY)
+    cluster.expect(found == sorted(values), f"the outcome is {list(values)}, not {found}")

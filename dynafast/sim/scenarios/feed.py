@@ -24,23 +24,23 @@ from dynafast.sim.draw import AMPLE
 from dynafast.sim.faults.operators import OperatorRequest, told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, US
-from dynafast.sim.scenarios.cluster import KEY, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
 from dynafast.sim.workloads.feed import Follower
 
 
-class FeedStage(Stage):
+class FeedCluster(ScenarioCluster):
     """A cluster with the feed on, and a follower of the prefix `KEY` that has not started."""
 
     workload = "feed"
     OPTIONS: ClassVar = {"nodes": 3, "build_count": BUILD_COUNT, "feed": AMPLE}
 
     def begin(self) -> None:
-        """See `Stage`."""
+        """See `ScenarioCluster`."""
         super().begin()
         self.follower = Follower(self.sim, "follower", KEY)
 
     def finish(self) -> None:
-        """See `Stage`. The follower must catch up too."""
+        """See `ScenarioCluster`. The follower must catch up too."""
         self.follower.start()
         super().finish()
         self.follower.catch_up()
@@ -86,256 +86,256 @@ class FeedStage(Stage):
         self.expect(self.follower.gaps == count, f"{count} gaps, not {self.follower.gaps}")
 
 
-def power_cut_after_a_poll(stage: FeedStage) -> None:
+def power_cut_after_a_poll(cluster: FeedCluster) -> None:
     """Polls pass over entries that are not synced, and all nodes lose power. The saved cursor stays valid."""
-    stage.follow(1)
-    stage.sim.options.flush_us = 100_000_000
-    stage.send_put(b"other", b"value")
-    stage.follow(0.5)
-    stage.cut_power()
-    stage.expect_gaps(0)
+    cluster.follow(1)
+    cluster.sim.options.flush_us = 100_000_000
+    cluster.send_put(b"other", b"value")
+    cluster.follow(0.5)
+    cluster.cut_power()
+    cluster.expect_gaps(0)
 
 
-def power_cut_after_a_read(stage: FeedStage) -> None:
+def power_cut_after_a_read(cluster: FeedCluster) -> None:
     """The first scan meets a value that is not synced, and all nodes lose power. The value was not delivered."""
-    stage.send_put(KEY, b"synced")
-    stage.wait(1)
-    stage.follower.start(lambda _page: 100 * MS)
-    stage.world.run(stage.world.now + 50 * MS)
-    stage.sim.options.flush_us = 100_000_000
-    stage.send_put(KEY, b"lost")
-    stage.wait(2)
-    stage.cut_power()
+    cluster.send_put(KEY, b"synced")
+    cluster.wait(1)
+    cluster.follower.start(lambda _page: 100 * MS)
+    cluster.world.run(cluster.world.now + 50 * MS)
+    cluster.sim.options.flush_us = 100_000_000
+    cluster.send_put(KEY, b"lost")
+    cluster.wait(2)
+    cluster.cut_power()
 
 
 @shaped(nodes=5)
-def write_at_a_fallback(stage: FeedStage) -> None:
+def write_at_a_fallback(cluster: FeedCluster) -> None:
     """A write is on a dead owner and on fallbacks. The feed does not say that it has caught up without it."""
-    stage.follow(1)
-    one, two, three = stage.holders(KEY)
+    cluster.follow(1)
+    one, two, three = cluster.holders(KEY)
     two.disk.full = three.disk.full = True
-    stage.put(one, KEY, b"value")
+    cluster.put(one, KEY, b"value")
     one.kill()
-    before = stage.follower.caught_up
-    stage.follow(3)
-    stage.expect(stage.follower.caught_up == before or stage.follower.values(KEY), "the write is delivered")
+    before = cluster.follower.caught_up
+    cluster.follow(3)
+    cluster.expect(cluster.follower.caught_up == before or cluster.follower.values(KEY), "the write is delivered")
 
 
-def write_at_one_replica(stage: FeedStage) -> None:
+def write_at_one_replica(cluster: FeedCluster) -> None:
     """One replica has a newer value, and dies. A consumer that starts again is not taken back to the older one."""
-    one, two, three = stage.holders(KEY)
-    seen = stage.put(one, KEY, b"old", w=3)
-    stage.follow(1)
+    one, two, three = cluster.holders(KEY)
+    seen = cluster.put(one, KEY, b"old", w=3)
+    cluster.follow(1)
     two.disk.full = three.disk.full = True
-    stage.put(one, KEY, b"new", seen, w=1)
-    stage.follow(1)
+    cluster.put(one, KEY, b"new", seen, w=1)
+    cluster.follow(1)
     one.kill()
     two.disk.full = three.disk.full = False
-    stage.follower.cursor = None
-    stage.follow(3)
+    cluster.follower.cursor = None
+    cluster.follow(3)
 
 
-def write_back_after_gc(stage: FeedStage) -> None:
+def write_back_after_gc(cluster: FeedCluster) -> None:
     """A write-back arrives after its value was deleted and the tombstone collected. The value does not return."""
-    one, two, _ = stage.holders(KEY)
-    seen = stage.put(one, KEY, b"value", w=3)
+    one, two, _ = cluster.holders(KEY)
+    seen = cluster.put(one, KEY, b"value", w=3)
     replica = one.node.cluster.replica
-    record = replica.read(stage.stored(KEY))
+    record = replica.read(cluster.stored(KEY))
     assert record is not None
-    fields = [replica.round, [[stage.stored(KEY), record.encode()]]]
-    stage.put(one, KEY, None, seen)
-    stage.until(lambda: not any(host.disk.object_keys() for host in stage.hosts), "the tombstone is collected")
+    fields = [replica.round, [[cluster.stored(KEY), record.encode()]]]
+    cluster.put(one, KEY, None, seen)
+    cluster.until(lambda: not any(host.disk.object_keys() for host in cluster.hosts), "the tombstone is collected")
     one.node.runner.task(FeedReads).ask(one.node.cluster.peers[two.id], Op.CONFIRM, fields, lambda *_: None)
-    stage.wait(1)
+    cluster.wait(1)
 
 
-def read_overtaken(stage: FeedStage) -> None:
+def read_overtaken(cluster: FeedCluster) -> None:
     """The response to a read is held up while the key is written again. The newer state comes last."""
-    stage.follower.start()
-    stage.wait(1)
-    process: Any = stage.follower.process
-    stage.send_put(KEY, b"old")
+    cluster.follower.start()
+    cluster.wait(1)
+    process: Any = cluster.follower.process
+    cluster.send_put(KEY, b"old")
     while not (reading := [reader for reader in process.consumer._logs.readers.values() if reader.keys]):
-        stage.world.run(stage.world.now + 20 * US)
+        cluster.world.run(cluster.world.now + 20 * US)
     end = process._ends[reading[0].ticket.link]
-    stage.sim.network.clog(end.far)
-    stage.wait(0.1)
-    stage.send_put(KEY, b"new")
-    stage.wait(0.2)
-    stage.sim.network.unclog(end.far)
-    stage.wait(1)
+    cluster.sim.network.clog(end.far)
+    cluster.wait(0.1)
+    cluster.send_put(KEY, b"new")
+    cluster.wait(0.2)
+    cluster.sim.network.unclog(end.far)
+    cluster.wait(1)
 
 
-def vote_without_majority(stage: FeedStage) -> None:
+def vote_without_majority(cluster: FeedCluster) -> None:
     """One isolated node has accepted a state of an atomic key. It is not delivered before a decision."""
-    stage.follow(1)
+    cluster.follow(1)
     key = ATOMIC_PREFIX + KEY
-    one, *others = stage.holders(key)
-    stage.part([one], others)
+    one, *others = cluster.holders(key)
+    cluster.part([one], others)
     time = one.node.coordinator.time
-    one.node.cluster.replica.merge(stage.stored(key), accepted_record(Register(b"vote", version=time), time | 1))
-    stage.follow(3)
-    stage.expect(not stage.follower.values(key), "the vote is not delivered")
+    one.node.cluster.replica.merge(cluster.stored(key), accepted_record(Register(b"vote", version=time), time | 1))
+    cluster.follow(3)
+    cluster.expect(not cluster.follower.values(key), "the vote is not delivered")
 
 
-def tombstone_collected(stage: FeedStage) -> None:
+def tombstone_collected(cluster: FeedCluster) -> None:
     """A key is deleted and its tombstone collected while the consumer is away. It learns of the deletion."""
-    seen = stage.put(stage.hosts[0], KEY, b"value")
-    stage.follow(1)
-    stage.put(stage.hosts[0], KEY, None, seen)
-    stage.until(lambda: not any(host.disk.object_keys() for host in stage.hosts), "the tombstone is collected")
-    stage.expect_gaps(0)
+    seen = cluster.put(cluster.hosts[0], KEY, b"value")
+    cluster.follow(1)
+    cluster.put(cluster.hosts[0], KEY, None, seen)
+    cluster.until(lambda: not any(host.disk.object_keys() for host in cluster.hosts), "the tombstone is collected")
+    cluster.expect_gaps(0)
 
 
-def logs_trimmed(stage: FeedStage) -> None:
+def logs_trimmed(cluster: FeedCluster) -> None:
     """One trimmed log is harmless, and is forgiven. With all logs trimmed, the consumer is told of a gap."""
-    stage.follow(1)
-    for gaps, hosts in ((0, stage.hosts[:1]), (0, stage.hosts[1:2]), (1, stage.hosts)):
-        stage.put(stage.hosts[0], b"key-%d" % len(stage.sim.histories), b"value", w=3)
-        stage.trim(*hosts)
-        stage.expect_gaps(gaps)
+    cluster.follow(1)
+    for gaps, hosts in ((0, cluster.hosts[:1]), (0, cluster.hosts[1:2]), (1, cluster.hosts)):
+        cluster.put(cluster.hosts[0], b"key-%d" % len(cluster.sim.histories), b"value", w=3)
+        cluster.trim(*hosts)
+        cluster.expect_gaps(gaps)
 
 
-def logs_trimmed_in_turn(stage: FeedStage) -> None:
+def logs_trimmed_in_turn(cluster: FeedCluster) -> None:
     """The consumer reaches one node at a time, whose log is trimmed each time. The losses add up to a gap."""
-    stage.follow(1)
-    stage.put(stage.hosts[0], KEY, b"value", w=3)
-    network = stage.sim.network
-    for host in stage.hosts:
-        stage.trim(host)
-        others = [other.name for other in stage.hosts if other is not host]
+    cluster.follow(1)
+    cluster.put(cluster.hosts[0], KEY, b"value", w=3)
+    network = cluster.sim.network
+    for host in cluster.hosts:
+        cluster.trim(host)
+        others = [other.name for other in cluster.hosts if other is not host]
         for name in others:
             network.block("clients", name)
-        stage.follow(4)
+        cluster.follow(4)
         for name in others:
             network.unblock("clients", name)
-    stage.expect_gaps(1)
+    cluster.expect_gaps(1)
 
 
 @shaped(w=3)
-def atomic_write_in_lost_logs(stage: FeedStage) -> None:
+def atomic_write_in_lost_logs(cluster: FeedCluster) -> None:
     """With W=3, an atomic write is in two logs, which are trimmed. The consumer is told of a gap."""
-    stage.follow(1)
-    *others, stale = stage.hosts
+    cluster.follow(1)
+    *others, stale = cluster.hosts
     stale.disk.full = True
-    stage.expect(told(stage.change(others[0], KEY, "set", b"value")) == "ok", "it is written")
-    stage.trim(*others)
-    stage.expect_gaps(1)
+    cluster.expect(told(cluster.change(others[0], KEY, "set", b"value")) == "ok", "it is written")
+    cluster.trim(*others)
+    cluster.expect_gaps(1)
 
 
-def nodes_replaced_in_turn(stage: FeedStage) -> None:
+def nodes_replaced_in_turn(cluster: FeedCluster) -> None:
     """All nodes are replaced, and the consumer catches up after each. There is no gap, and no key comes again."""
-    stage.fill(50, prefix=KEY)
-    stage.rest()
-    stage.expect_gaps(0)
-    for host in stage.hosts[:]:
-        stage.bury(host)
-        stage.join(replaced=host.name)
-        stage.rest()
-        stage.expect_gaps(0)
-    stage.expect(stage.follower.deliveries == 50, f"50 deliveries, not {stage.follower.deliveries}")
+    cluster.fill(50, prefix=KEY)
+    cluster.rest()
+    cluster.expect_gaps(0)
+    for host in cluster.hosts[:]:
+        cluster.bury(host)
+        cluster.join(replaced=host.name)
+        cluster.rest()
+        cluster.expect_gaps(0)
+    cluster.expect(cluster.follower.deliveries == 50, f"50 deliveries, not {cluster.follower.deliveries}")
 
 
-def short_runs(stage: FeedStage) -> None:
+def short_runs(cluster: FeedCluster) -> None:
     """Each run ends when it has caught up. Before each, another log is trimmed, and responds last. There is no gap."""
-    follower = stage.follower
-    stage.follow(1)
+    follower = cluster.follower
+    cluster.follow(1)
     follower.follows = False
-    for number, host in enumerate(stage.hosts):
-        stage.put(host, KEY + b"-%d" % number, b"value", w=3)
-        stage.trim(host)
+    for number, host in enumerate(cluster.hosts):
+        cluster.put(host, KEY + b"-%d" % number, b"value", w=3)
+        cluster.trim(host)
         host.running.pause()
-        stage.world.after(300 * MS, host.running.resume)
+        cluster.world.after(300 * MS, host.running.resume)
         follower.caught_up = 0
         follower.start(lambda page: 60 * SECOND if page.caught_up else 0)
-        stage.until(lambda: follower.caught_up, "the run has caught up")
+        cluster.until(lambda: follower.caught_up, "the run has caught up")
         follower.stop()
-        stage.wait(1)
+        cluster.wait(1)
     follower.follows = True
-    stage.expect_gaps(0)
+    cluster.expect_gaps(0)
 
 
-def another_node_down_at_each_run(stage: FeedStage) -> None:
+def another_node_down_at_each_run(cluster: FeedCluster) -> None:
     """One node is down at the first cursor. It returns and takes a write with a second, which then dies.
 
     The next run catches up, and has the write, although the only log that it has read before lacks it.
     """
-    one, two, three = stage.hosts
+    one, two, three = cluster.hosts
     three.kill()
-    stage.follow(3)
-    stage.restart(three)
-    stage.part([one], [two, three])
-    stage.put(two, KEY, b"value")
+    cluster.follow(3)
+    cluster.restart(three)
+    cluster.part([one], [two, three])
+    cluster.put(two, KEY, b"value")
     two.kill()
-    follower, seen = stage.follower, []
+    follower, seen = cluster.follower, []
 
     def note(page: ChangePage) -> int:
         seen.append((page.caught_up, follower.values(KEY) or page.changes))
         return 0
 
     follower.start(note)
-    stage.wait(2)
-    stage.unite([one], [two, three])
-    stage.until(lambda: any(caught_up for caught_up, _ in seen), "the run has caught up")
-    stage.expect(next(delivered for caught_up, delivered in seen if caught_up), "the write is delivered")
+    cluster.wait(2)
+    cluster.unite([one], [two, three])
+    cluster.until(lambda: any(caught_up for caught_up, _ in seen), "the run has caught up")
+    cluster.expect(next(delivered for caught_up, delivered in seen if caught_up), "the write is delivered")
     two.start()
-    stage.expect_gaps(0)
+    cluster.expect_gaps(0)
 
 
-def release_without_logs(stage: FeedStage) -> None:
+def release_without_logs(cluster: FeedCluster) -> None:
     """The cluster is rolled back to a release that leaves the logs alone, takes a write, and is upgraded again."""
-    stage.follow(1)
+    cluster.follow(1)
     for limits in (None, AMPLE):
-        stage.sim.options.feed = limits
+        cluster.sim.options.feed = limits
         with patch.object(node, "delete_log"):
-            stage.restart(*stage.hosts)
+            cluster.restart(*cluster.hosts)
         if limits is None:
-            stage.put(stage.hosts[0], KEY, b"value", w=3)
-    stage.expect_gaps(1)
+            cluster.put(cluster.hosts[0], KEY, b"value", w=3)
+    cluster.expect_gaps(1)
 
 
 @shaped(nodes=1, replicas=1, r=1, w=1)
-def member_comes_and_goes(stage: FeedStage) -> None:
+def member_comes_and_goes(cluster: FeedCluster) -> None:
     """A node joins, takes the only copy of some writes, and leaves, all while the consumer is away."""
-    stage.follow(1)
-    host = stage.join()
-    stage.rest()
-    stage.fill(20, prefix=KEY)
-    stage.leave(host, at=stage.hosts[0])
-    stage.until(lambda: len(stage.hosts) == 1, "the node has left")
-    stage.expect_gaps(1)
+    cluster.follow(1)
+    host = cluster.join()
+    cluster.rest()
+    cluster.fill(20, prefix=KEY)
+    cluster.leave(host, at=cluster.hosts[0])
+    cluster.until(lambda: len(cluster.hosts) == 1, "the node has left")
+    cluster.expect_gaps(1)
 
 
-def write_behind_the_scan(stage: FeedStage) -> None:
+def write_behind_the_scan(cluster: FeedCluster) -> None:
     """A key is written after the first scan has passed it."""
-    key = next(key for number in range(1000) if stage.partition(key := b"key-%d" % number) == 0)
-    seen = stage.put(stage.hosts[0], key, b"old", w=3)
-    stage.follower.start(lambda _page: SECOND)
-    stage.until(lambda: stage.follower.values(key), "the scan has passed the key")
-    stage.put(stage.hosts[0], key, b"new", seen, w=3)
-    stage.wait(10)
+    key = next(key for number in range(1000) if cluster.partition(key := b"key-%d" % number) == 0)
+    seen = cluster.put(cluster.hosts[0], key, b"old", w=3)
+    cluster.follower.start(lambda _page: SECOND)
+    cluster.until(lambda: cluster.follower.values(key), "the scan has passed the key")
+    cluster.put(cluster.hosts[0], key, b"new", seen, w=3)
+    cluster.wait(10)
 
 
 @shaped(r=1)
-def first_scan_at_a_stale_replica(stage: FeedStage) -> None:
+def first_scan_at_a_stale_replica(cluster: FeedCluster) -> None:
     """A replica has missed some writes, and takes part in the first scan. Then it is repaired, and loses its log."""
-    stale, *others = stage.hosts
-    stage.cut_off([stale], others)
+    stale, *others = cluster.hosts
+    cluster.cut_off([stale], others)
     for number in range(20):
-        stage.put(others[0], b"key-%d" % number, b"value")
-    stage.follow(3)
-    stage.heal()
-    stage.trim(stale)
-    stage.expect_gaps(0)
+        cluster.put(others[0], b"key-%d" % number, b"value")
+    cluster.follow(3)
+    cluster.heal()
+    cluster.trim(stale)
+    cluster.expect_gaps(0)
 
 
-def quiet_prefix(stage: FeedStage) -> None:
+def quiet_prefix(cluster: FeedCluster) -> None:
     """Only other keys are written, and the logs are trimmed. The cursor has moved on all the same."""
-    stage.follow(1)
-    stage.fill(5)
-    stage.follow(3)
-    stage.trim(*stage.hosts)
-    stage.expect_gaps(0)
+    cluster.follow(1)
+    cluster.fill(5)
+    cluster.follow(3)
+    cluster.trim(*cluster.hosts)
+    cluster.expect_gaps(0)
 
 
 def _values(answer: list[Any]) -> dict[bytes, list[bytes]]:
@@ -346,127 +346,127 @@ def _values(answer: list[Any]) -> dict[bytes, list[bytes]]:
     return found
 
 
-def _scan(stage: FeedStage, host: Host) -> dict[bytes, list[bytes]] | None:
+def _scan(cluster: FeedCluster, host: Host) -> dict[bytes, list[bytes]] | None:
     """Read all keys through one node. Return None if a page fails."""
     found: dict[bytes, list[bytes]] = {}
     cursor = None
-    while (answer := stage.ask(host, Op.PAGE, KEY, cursor, None, True, None)) and answer[0] == Op.OK:
+    while (answer := cluster.ask(host, Op.PAGE, KEY, cursor, None, True, None)) and answer[0] == Op.OK:
         found |= _values(answer)
         if (cursor := answer[2]["cursor"]) is None:
             return found
     return None
 
 
-def _interrupted(stage: FeedStage, host: Host, partitions: range, meanwhile: Callable[[], object]) -> list[Any]:
+def _interrupted(cluster: FeedCluster, host: Host, partitions: range, meanwhile: Callable[[], object]) -> list[Any]:
     """Ask for a page of each partition, and pause them between two reads of the store. Return the responses."""
     task, paused, answers = host.node.runner.task(PageReads), list[Callable[[None], None]](), list[Any]()
 
     def pausing(*given: Any) -> Generator[Any, Any, bool]:
         steps = PageReads.read(task, *given)
-        stage.expect(next(steps, None) == Rest(), "the extent takes several reads")
+        cluster.expect(next(steps, None) == Rest(), "the extent takes several reads")
         yield Await(paused.append)
         return (yield from steps)
 
     vars(task)["read"] = pausing
     for partition in partitions:
-        fields = [KEY, cursor_at(stage.sim.facts.cluster, partition, b""), None, True, None]
-        OperatorRequest(stage.sim, host, Op.PAGE, fields, answers.append)
-    stage.as_soon_as(lambda: len(paused) == len(partitions), "the reads have begun")
+        fields = [KEY, cursor_at(cluster.sim.facts.cluster, partition, b""), None, True, None]
+        OperatorRequest(cluster.sim, host, Op.PAGE, fields, answers.append)
+    cluster.as_soon_as(lambda: len(paused) == len(partitions), "the reads have begun")
     del vars(task)["read"]
     meanwhile()
     for resume in paused:
         resume(None)
-    stage.as_soon_as(lambda: len(answers) == len(partitions), "the pages end")
+    cluster.as_soon_as(lambda: len(answers) == len(partitions), "the pages end")
     return answers
 
 
 @shaped(partitions=1, build_count=2)
-def page_at_a_stale_replica(stage: FeedStage) -> None:
+def page_at_a_stale_replica(cluster: FeedCluster) -> None:
     """The node that leads a read has missed more writes than another seat lists at once. The pages have them all."""
-    stale, other, _ = stage.hosts
-    seen = stage.put(other, KEY, b"old", w=3)
+    stale, other, _ = cluster.hosts
+    seen = cluster.put(other, KEY, b"old", w=3)
     stale.disk.full = True
-    stage.put(other, KEY, b"new", seen)
+    cluster.put(other, KEY, b"new", seen)
     wanted = {KEY: [b"new"]} | {KEY + b"-%d" % number: [b"value"] for number in range(80)}
     for key in list(wanted)[1:]:
-        stage.put(other, key, b"value")
-    stage.expect(_scan(stage, stale) == wanted, "the pages have every write")
+        cluster.put(other, key, b"value")
+    cluster.expect(_scan(cluster, stale) == wanted, "the pages have every write")
 
 
 @shaped(partitions=1)
-def page_with_an_unreadable_key(stage: FeedStage) -> None:
+def page_with_an_unreadable_key(cluster: FeedCluster) -> None:
     """No majority can be given the newest state of a key. The scan does not get past that key."""
-    one, *others = stage.hosts
-    stage.fill(5, prefix=KEY)
-    stage.fill_disks(*others)
-    stage.put(one, KEY, b"value", w=1)
-    stage.expect(_scan(stage, one) is None, "a page fails")
+    one, *others = cluster.hosts
+    cluster.fill(5, prefix=KEY)
+    cluster.fill_disks(*others)
+    cluster.put(one, KEY, b"value", w=1)
+    cluster.expect(_scan(cluster, one) is None, "a page fails")
 
 
 @shaped(partitions=1, r=1, w=1)
-def page_with_a_write_quorum_of_one(stage: FeedStage) -> None:
+def page_with_a_write_quorum_of_one(cluster: FeedCluster) -> None:
     """One slow replica alone has acknowledged a write. A page has it, although a majority agrees without it."""
-    leader, other, slow = stage.holders(KEY)
+    leader, other, slow = cluster.holders(KEY)
     leader.disk.full = other.disk.full = True
-    stage.put(slow, KEY, b"value")
+    cluster.put(slow, KEY, b"value")
     answers = slow.node.runner._answers
-    answers[Op.CONFIRM] = partial(stage.world.after, 100 * MS, answers[Op.CONFIRM])
-    stage.expect(_scan(stage, leader) in (None, {KEY: [b"value"]}), "no page lacks the write")
+    answers[Op.CONFIRM] = partial(cluster.world.after, 100 * MS, answers[Op.CONFIRM])
+    cluster.expect(_scan(cluster, leader) in (None, {KEY: [b"value"]}), "no page lacks the write")
     leader.disk.full = other.disk.full = False
-    stage.expect(_scan(stage, leader) == {KEY: [b"value"]}, "the page has the write")
+    cluster.expect(_scan(cluster, leader) == {KEY: [b"value"]}, "the page has the write")
 
 
 @shaped(partitions=1)
-def page_of_a_repaired_vote(stage: FeedStage) -> None:
+def page_of_a_repaired_vote(cluster: FeedCluster) -> None:
     """Repair has spread one node's vote, and a higher promise. What a page shows outlasts that promise's proposal."""
-    key, one = ATOMIC_PREFIX + KEY, stage.hosts[0]
+    key, one = ATOMIC_PREFIX + KEY, cluster.hosts[0]
     ballot = one.node.coordinator.time >> 8 << 8
     voted = accepted_record(Register(b"vote", version=ballot), ballot + 1).merge(Record([(1, ballot + 256, ballot)]))
-    for host in stage.hosts:
-        host.node.cluster.replica.merge(stage.stored(key), voted)
-    shown = _scan(stage, one)
-    stage.propose(key, Register(b"proposal", version=ballot), ballot + 257)
-    stage.wait(1)
-    stage.expect(shown is not None and _scan(stage, one) == shown, f"the state is still {shown}")
+    for host in cluster.hosts:
+        host.node.cluster.replica.merge(cluster.stored(key), voted)
+    shown = _scan(cluster, one)
+    cluster.propose(key, Register(b"proposal", version=ballot), ballot + 257)
+    cluster.wait(1)
+    cluster.expect(shown is not None and _scan(cluster, one) == shown, f"the state is still {shown}")
 
 
 @shaped(partitions=1, build_count=2)
-def write_within_a_page(stage: FeedStage) -> None:
+def write_within_a_page(cluster: FeedCluster) -> None:
     """A write reaches only the node that is reading a page, whose root the others have. The page does not show it."""
-    one, *others = stage.hosts
-    last = max(stage.fill(6, prefix=KEY), key=stage.stored)
-    stage.rest()
+    one, *others = cluster.hosts
+    last = max(cluster.fill(6, prefix=KEY), key=cluster.stored)
+    cluster.rest()
 
     def write() -> None:
-        stage.fill_disks(*others)
-        stage.put(one, last, b"alone", w=1)
+        cluster.fill_disks(*others)
+        cluster.put(one, last, b"alone", w=1)
 
-    [answer] = _interrupted(stage, one, range(1), write)
-    stage.expect(b"alone" not in _values(answer).get(last, ()), "the page shows only what a majority has")
+    [answer] = _interrupted(cluster, one, range(1), write)
+    cluster.expect(b"alone" not in _values(answer).get(last, ()), "the page shows only what a majority has")
 
 
 @shaped(nodes=1, partitions=2, replicas=1, r=1, w=1, build_count=2)
-def seat_moves_within_a_page(stage: FeedStage) -> None:
+def seat_moves_within_a_page(cluster: FeedCluster) -> None:
     """The only replica gives a partition away while it reads a page of it. That page lacks no key."""
-    keys = sorted(stage.fill(16, prefix=KEY), key=stage.stored)
-    [host] = stage.hosts
+    keys = sorted(cluster.fill(16, prefix=KEY), key=cluster.stored)
+    [host] = cluster.hosts
 
     def move() -> None:
-        stage.join()
-        stage.until(lambda: len(host.disk.object_keys()) < len(keys), "a partition is dropped")
+        cluster.join()
+        cluster.until(lambda: len(host.disk.object_keys()) < len(keys), "a partition is dropped")
 
-    for answer in _interrupted(stage, host, range(2), move):
+    for answer in _interrupted(cluster, host, range(2), move):
         found = list(_values(answer))
-        wanted = [key for key in keys if stage.partition(key) == stage.partition(found[0])]
-        stage.expect(set(wanted) <= set(found), f"the page has {wanted}, not {found}")
+        wanted = [key for key in keys if cluster.partition(key) == cluster.partition(found[0])]
+        cluster.expect(set(wanted) <= set(found), f"the page has {wanted}, not {found}")
 
 
 @shaped(nodes=5)
-def scan_of_an_earlier_release(stage: FeedStage) -> None:
+def scan_of_an_earlier_release(cluster: FeedCluster) -> None:
     """One node does not know MATCH. The first scan falls back on SCAN and STATES, and delivers every key once."""
-    stage.fill(30, prefix=KEY)
-    for host in stage.hosts:
+    cluster.fill(30, prefix=KEY)
+    for host in cluster.hosts:
         operations = host.node.cluster.peer_ops
-        operations[stage.hosts[0].id] = frozenset(Op) - {Op.MATCH}
-    stage.expect_gaps(0)
-    stage.expect(stage.follower.deliveries == 30, f"30 deliveries, not {stage.follower.deliveries}")
+        operations[cluster.hosts[0].id] = frozenset(Op) - {Op.MATCH}
+    cluster.expect_gaps(0)
+    cluster.expect(cluster.follower.deliveries == 30, f"30 deliveries, not {cluster.follower.deliveries}")

@@ -9,21 +9,21 @@ from collections.abc import Callable
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_GIVEN, Replica
-from dynafast.core.gc.barrier import Fences
-from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.barrier import Barriers
+from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.receiver import Take
+from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
-from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, SLOW, ScenarioCluster, shaped
 from dynafast.sim.scenarios.handoff import NEVER_NS
 from dynafast.storage.interface import Batch, Family
 
@@ -34,21 +34,21 @@ def _replica(host: Host) -> Replica:
     return host.node.cluster.replica
 
 
-def _hold(stage: Stage, *, held: bool = True) -> None:
+def _hold(cluster: ScenarioCluster, *, held: bool = True) -> None:
     """Stop repair, transfers and fences on all nodes, or let them continue."""
-    for host in stage.sim.running:
+    for host in cluster.sim.running:
         runner = host.node.runner
-        runner.task(Fences)._is_leading = held
-        for kind in (AntiEntropy, HintedHandoff, CorruptionRepair, Drop, Take):
+        runner.task(Barriers)._is_leading = held
+        for kind in (AntiEntropy, HintedHandoff, CorruptionRepair, Drop, TransferReceiver):
             vars(runner.task(kind))["_next_ns"] = NEVER_NS if held else 0
 
 
 class _Deletion:
     """A key that was deleted *age_s* ago. All replicas have the tombstone, except the last one if it is *stale*."""
 
-    def __init__(self, stage: Stage, key: bytes = KEY, *, stale: bool = False, age_s: int = 0) -> None:
-        self.stage, self.name, self.key, self.partition = stage, key, stage.stored(key), stage.partition(key)
-        self.leader, self.second, self.last = self.replicas = stage.holders(key)
+    def __init__(self, cluster: ScenarioCluster, key: bytes = KEY, *, stale: bool = False, age_s: int = 0) -> None:
+        self.stage, self.name, self.key, self.partition = cluster, key, cluster.stored(key), cluster.partition(key)
+        self.leader, self.second, self.last = self.replicas = cluster.holders(key)
         time = self.leader.node.coordinator.time - from_ms(1000 * age_s)
         self.old = Record().put(actor=1, counter=1, time=time - 1, write_id=b"the old value...", value=b"old")
         self.tombstone = self.successor(self.old, None, time)
@@ -69,7 +69,7 @@ class _Deletion:
 
     def fence(self, epoch: int | None = None) -> None:
         """Let the leader begin one fence, and wait for what follows from it."""
-        self.leader.node.runner.task(Fences).begin(self.leader.node.coordinator.time if epoch is None else epoch)
+        self.leader.node.runner.task(Barriers).begin(self.leader.node.coordinator.time if epoch is None else epoch)
         self.stage.wait(0.15)
         _hold(self.stage)
 
@@ -108,9 +108,9 @@ class _Deletion:
         self.stage.until(self.is_gone, "the tombstone is collected")
 
 
-def _verified(stage: Stage) -> _Deletion:
-    _hold(stage)
-    deletion = _Deletion(stage)
+def _verified(cluster: ScenarioCluster) -> _Deletion:
+    _hold(cluster)
+    deletion = _Deletion(cluster)
     deletion.await_verification()
     return deletion
 
@@ -119,38 +119,38 @@ def _verified(stage: Stage) -> _Deletion:
 
 
 @shaped(nodes=3)
-def replica_without_the_tombstone(stage: Stage) -> None:
+def replica_without_the_tombstone(cluster: ScenarioCluster) -> None:
     """One replica has missed a delete. The others must keep the tombstone."""
-    _hold(stage)
-    deletion = _Deletion(stage, stale=True)
-    stage.wait(3)
+    _hold(cluster)
+    deletion = _Deletion(cluster, stale=True)
+    cluster.wait(3)
     deletion.fence()
     deletion.expect_deleted()
 
 
 @shaped(nodes=4)
-def verified_after_the_fence(stage: Stage) -> None:
+def verified_after_the_fence(cluster: ScenarioCluster) -> None:
     """A replica enters a fence, sends its old value, and only then gets the tombstone. That fence must not count."""
-    _hold(stage)
-    deletion, [other] = _Deletion(stage, stale=True), stage.others(KEY)
-    stage.wait(1.8)
+    _hold(cluster)
+    deletion, [other] = _Deletion(cluster, stale=True), cluster.others(KEY)
+    cluster.wait(1.8)
     other.slow = 100  # so that its result can be held back
-    other.node.runner.task(Fences).begin(epoch := other.node.coordinator.time)
-    stage.as_soon_as(lambda: all(_replica(host).round == epoch for host in stage.hosts), "all enter the fence")
-    stage.sim.network.clog(*(held := stage.sim.network.between(other.name, deletion.leader.name)))
+    other.node.runner.task(Barriers).begin(epoch := other.node.coordinator.time)
+    cluster.as_soon_as(lambda: all(_replica(host).round == epoch for host in cluster.hosts), "all enter the fence")
+    cluster.sim.network.clog(*(held := cluster.sim.network.between(other.name, deletion.leader.name)))
     arrive = deletion.delayed_frame(deletion.last)
     _replica(deletion.last).merge(deletion.key, deletion.tombstone)
     deletion.await_verification()
-    stage.sim.network.unclog(*held)
-    stage.wait(0.2)
+    cluster.sim.network.unclog(*held)
+    cluster.wait(0.2)
     arrive()
     deletion.expect_deleted()
 
 
 @shaped(nodes=3)
-def healed_before_the_fence(stage: Stage) -> None:
+def healed_before_the_fence(cluster: ScenarioCluster) -> None:
     """A verified tombstone becomes corrupt, and an older copy replaces it."""
-    deletion = _verified(stage)
+    deletion = _verified(cluster)
     repair = deletion.last.node.runner.task(CorruptionRepair)
     deletion.last.disk.damage(deletion.key)
     repair._lost.add(deletion.key)
@@ -160,9 +160,9 @@ def healed_before_the_fence(stage: Stage) -> None:
 
 
 @shaped(nodes=3)
-def cleared_before_the_fence(stage: Stage) -> None:
+def cleared_before_the_fence(cluster: ScenarioCluster) -> None:
     """A replica clears the partition of a verified tombstone, and a late frame brings it the old value."""
-    deletion, batch = _verified(stage), Batch()
+    deletion, batch = _verified(cluster), Batch()
     replica = _replica(deletion.last)
     replica.put_clearance(batch, deletion.partition)
     deletion.last.disk.write(batch)
@@ -173,68 +173,72 @@ def cleared_before_the_fence(stage: Stage) -> None:
 
 
 @shaped(nodes=3)
-def restarted_before_the_fence(stage: Stage) -> None:
+def restarted_before_the_fence(cluster: ScenarioCluster) -> None:
     """A replica verifies a tombstone, and restarts on a disk that has lost it."""
-    stage.wait(3)  # if its member entry changed after the copy, the node would refuse to start on it
-    _hold(stage)
-    deletion = _Deletion(stage, stale=True)
+    cluster.wait(3)  # if its member entry changed after the copy, the node would refuse to start on it
+    _hold(cluster)
+    deletion = _Deletion(cluster, stale=True)
     before = deletion.last.disk.copy()
     _replica(deletion.last).merge(deletion.key, deletion.tombstone)
     deletion.await_verification()
     deletion.last.kill()
     deletion.last.disk = before
     deletion.last.start()
-    _hold(stage)
-    stage.wait(3)
+    _hold(cluster)
+    cluster.wait(3)
     deletion.fence()
     deletion.expect_deleted()
 
 
 @shaped(nodes=4)
-def target_changes_before_the_fence(stage: Stage) -> None:
+def target_changes_before_the_fence(cluster: ScenarioCluster) -> None:
     """A node with a hint of the old value becomes a target, and so reports nothing, but it has not verified."""
-    _hold(stage)
-    taker = stage.hosts[0]
-    key = next(key for key in map(stage.key_in, range(stage.sim.options.partitions)) if taker in stage.others(key))
-    deletion = _Deletion(stage, key)
+    _hold(cluster)
+    taker = cluster.hosts[0]
+    key = next(
+        key for key in map(cluster.key_in, range(cluster.sim.options.partitions)) if taker in cluster.others(key)
+    )
+    deletion = _Deletion(cluster, key)
     _replica(taker).merge(deletion.key, deletion.old, deletion.second.id)
     deletion.await_verification()
-    stage.operate(taker, Op.WEIGHT, taker.name, 4)
-    stage.wait(3)
-    stage.expect(taker in stage.holders(key), "the node is a target")
+    cluster.operate(taker, Op.WEIGHT, taker.name, 4)
+    cluster.wait(3)
+    cluster.expect(taker in cluster.holders(key), "the node is a target")
     deletion.fence()
     deletion.expect_deleted()
 
 
 @shaped(nodes=4)
-def target_that_seems_nearly_full(stage: Stage) -> None:
+def target_that_seems_nearly_full(cluster: ScenarioCluster) -> None:
     """A target has the old value. Its peers take its disk for nearly full, and so do not send it the tombstone."""
-    _hold(stage)
-    taker = stage.hosts[0]
-    key = next(key for key in map(stage.key_in, range(stage.sim.options.partitions)) if taker in stage.others(key))
-    owner = stage.holders(key)[0]
-    for host in stage.besides(taker):
+    _hold(cluster)
+    taker = cluster.hosts[0]
+    key = next(
+        key for key in map(cluster.key_in, range(cluster.sim.options.partitions)) if taker in cluster.others(key)
+    )
+    owner = cluster.holders(key)[0]
+    for host in cluster.besides(taker):
         vars(host.node.cluster)["_is_nearly_full"] = lambda id: id == taker.id
-    stage.operate(taker, Op.WEIGHT, taker.name, 4)
-    stage.wait(3)
-    stage.expect(taker in stage.holders(key), "the node is a target")
-    seen = stage.put(owner, key, b"old", w=3)
-    _replica(taker).merge(stage.stored(key), record_of(owner.disk.present(stage.stored(key)) or b""))
-    stage.put(owner, key, None, seen, w=3)
-    for host in stage.hosts:
-        host.node.runner.task(Fences)._is_leading = False
-    stage.wait(20)
-    stage.expect(stage.stores(owner, key), "the tombstone outlasts the old value")
-    _hold(stage, held=False)
+    cluster.operate(taker, Op.WEIGHT, taker.name, 4)
+    cluster.wait(3)
+    cluster.expect(taker in cluster.holders(key), "the node is a target")
+    seen = cluster.put(owner, key, b"old", w=3)
+    _replica(taker).merge(cluster.stored(key), record_of(owner.disk.present(cluster.stored(key)) or b""))
+    cluster.put(owner, key, None, seen, w=3)
+    for host in cluster.hosts:
+        host.node.runner.task(Barriers)._is_leading = False
+    cluster.wait(20)
+    cluster.expect(cluster.stores(owner, key), "the tombstone outlasts the old value")
+    _hold(cluster, held=False)
 
 
 # ---- the fence
 
 
 @shaped(nodes=4)
-def epoch_adopted_before_the_fence(stage: Stage) -> None:
+def epoch_adopted_before_the_fence(cluster: ScenarioCluster) -> None:
     """A fallback adopts the epoch early and sends its hint twice. One copy is confirmed, so it reports nothing."""
-    deletion, [other] = _verified(stage), stage.others(KEY)
+    deletion, [other] = _verified(cluster), cluster.others(KEY)
     _replica(other).merge(deletion.key, deletion.old, deletion.second.id)
     _replica(other).raise_round(epoch := other.node.coordinator.time)
     arrive = deletion.delayed_frame(other)
@@ -245,30 +249,30 @@ def epoch_adopted_before_the_fence(stage: Stage) -> None:
 
 
 @shaped(nodes=4)
-def hint_arrives_before_the_fence(stage: Stage) -> None:
+def hint_arrives_before_the_fence(cluster: ScenarioCluster) -> None:
     """A late write reaches a fallback after the replicas have verified its tombstone."""
-    deletion, [other] = _verified(stage), stage.others(KEY)
+    deletion, [other] = _verified(cluster), cluster.others(KEY)
     _replica(other).merge(deletion.key, deletion.old, deletion.second.id)
     deletion.fence()
     deletion.expect_deleted()
 
 
 @shaped(nodes=4)
-def former_owner_at_the_fence(stage: Stage) -> None:
+def former_owner_at_the_fence(cluster: ScenarioCluster) -> None:
     """A node that has given its seat away still has the old value, which it pushes before it drops the partition."""
-    deletion, [other] = _verified(stage), stage.others(KEY)
+    deletion, [other] = _verified(cluster), cluster.others(KEY)
     other.node.cluster.change_modes(Batch(), {deletion.partition: (MODE_GIVEN, b"")})
     other.node.runner.partitions_changed({deletion.partition})
-    _hold(stage)
+    _hold(cluster)
     _replica(other).merge(deletion.key, deletion.old)
     deletion.fence()
     deletion.expect_deleted()
 
 
 @shaped(nodes=3)
-def corrupt_at_the_fence(stage: Stage) -> None:
+def corrupt_at_the_fence(cluster: ScenarioCluster) -> None:
     """A verified tombstone is corrupt at the fence. Its repair may already have fetched an older copy."""
-    deletion = _verified(stage)
+    deletion = _verified(cluster)
     deletion.last.disk.damage(deletion.key)
     _replica(deletion.last).scan(deletion.partition, b"", 1)
     deletion.fence()
@@ -276,20 +280,20 @@ def corrupt_at_the_fence(stage: Stage) -> None:
 
 
 @shaped(nodes=3)
-def request_in_flight_at_the_fence(stage: Stage) -> None:
+def request_in_flight_at_the_fence(cluster: ScenarioCluster) -> None:
     """A get waits for a replica. It may hold an old value, with which it would repair the others."""
-    deletion = _verified(stage)
-    stage.part([deletion.second], [deletion.last])
-    stage.send(deletion.second, Op.GET, KEY, {"r": 3})
-    stage.wait(0.01)
+    deletion = _verified(cluster)
+    cluster.part([deletion.second], [deletion.last])
+    cluster.send(deletion.second, Op.GET, KEY, {"r": 3})
+    cluster.wait(0.01)
     deletion.fence()
     deletion.expect_kept()
 
 
 @shaped(nodes=4)
-def fence_before_its_sync(stage: Stage) -> None:
+def fence_before_its_sync(cluster: ScenarioCluster) -> None:
     """A member's disk is slow. After a power cut it would accept old frames again, so the fence must wait."""
-    deletion, [other] = _verified(stage), stage.others(KEY)
+    deletion, [other] = _verified(cluster), cluster.others(KEY)
     other.slow = SLOW
     deletion.fence()
     deletion.expect_kept()
@@ -297,89 +301,89 @@ def fence_before_its_sync(stage: Stage) -> None:
 
 
 @shaped(nodes=3)
-def fence_older_than_the_tombstone(stage: Stage) -> None:
+def fence_older_than_the_tombstone(cluster: ScenarioCluster) -> None:
     """A fence for older records would not make a retry of the deleted put late."""
-    deletion = _verified(stage)
+    deletion = _verified(cluster)
     deletion.fence(0)
     deletion.expect_kept()
 
 
 @shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
-def slow_put_across_a_fence(stage: Stage) -> None:
+def slow_put_across_a_fence(cluster: ScenarioCluster) -> None:
     """A retry takes half a minute to arrive, during which another key is collected. It must not be late."""
-    deletion = _Deletion(stage, b"other", age_s=70)
-    stage.until(deletion.is_gone, "the tombstone is collected")
+    deletion = _Deletion(cluster, b"other", age_s=70)
+    cluster.until(deletion.is_gone, "the tombstone is collected")
     options = {"time": deletion.leader.node.coordinator.time - from_ms(30_000), "repeat": True}
-    response = stage.ask(deletion.leader, Op.PUT, KEY, b"value", None, b"the delayed put.", options)
-    stage.expect(told(response) == "ok", f"the put is on time: {response}")
+    response = cluster.ask(deletion.leader, Op.PUT, KEY, b"value", None, b"the delayed put.", options)
+    cluster.expect(told(response) == "ok", f"the put is on time: {response}")
 
 
 # ---- the reap
 
 
 @shaped(nodes=3)
-def written_before_the_reap(stage: Stage) -> None:
+def written_before_the_reap(cluster: ScenarioCluster) -> None:
     """A key is written again after its tombstone was verified."""
-    deletion = _verified(stage)
+    deletion = _verified(cluster)
     written = deletion.successor(deletion.tombstone, b"new", deletion.leader.node.coordinator.time)
     for host in deletion.replicas:
         _replica(host).merge(deletion.key, written)
     deletion.fence()
-    stage.expect(deletion.values() == [b"new"], "the new value survives")
+    cluster.expect(deletion.values() == [b"new"], "the new value survives")
 
 
 @shaped(nodes=3)
-def repair_during_a_reap(stage: Stage) -> None:
+def repair_during_a_reap(cluster: ScenarioCluster) -> None:
     """One replica cannot reap yet, and repair sends its tombstone to one that has. It must not spread again."""
-    deletion = _verified(stage)
-    deletion.leader.node.runner.task(Fences).begin(epoch := deletion.leader.node.coordinator.time)
-    stage.as_soon_as(lambda: _replica(deletion.last).round == epoch, "the replica enters the fence")
-    stage.fill_disks(deletion.last)
-    stage.wait(2)
+    deletion = _verified(cluster)
+    deletion.leader.node.runner.task(Barriers).begin(epoch := deletion.leader.node.coordinator.time)
+    cluster.as_soon_as(lambda: _replica(deletion.last).round == epoch, "the replica enters the fence")
+    cluster.fill_disks(deletion.last)
+    cluster.wait(2)
     deletion.delayed_frame(deletion.last)()
-    stage.expect(not stage.stores(deletion.second, KEY), "the tombstone does not spread")
+    cluster.expect(not cluster.stores(deletion.second, KEY), "the tombstone does not spread")
     deletion.expect_deleted()
 
 
 @shaped(nodes=3)
-def tombstone_on_full_disks(stage: Stage) -> None:
+def tombstone_on_full_disks(cluster: ScenarioCluster) -> None:
     """All disks are full. Fence and reap use the reserve."""
-    deletion = _Deletion(stage)
-    for host in stage.hosts:
+    deletion = _Deletion(cluster)
+    for host in cluster.hosts:
         host.disk.full, host.disk.reserve = True, RESERVE_BYTES
-    stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
+    cluster.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
 
 
 @shaped(nodes=4, gc_wait_ms=TIMEOUT_MAX_MS)
-def tombstone_goes_in_time(stage: Stage) -> None:
+def tombstone_goes_in_time(cluster: ScenarioCluster) -> None:
     """In a healthy cluster, no replica makes a tombstone a candidate, and no other member reads anything."""
-    deletion, [other] = _Deletion(stage, age_s=70), stage.others(KEY)
+    deletion, [other] = _Deletion(cluster, age_s=70), cluster.others(KEY)
     other.disk.unreadable = True
-    stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
-    pointers = [host.disk.scan(Family.META, b"index/k", b"index/l", limit=1) for host in stage.hosts]
-    stage.expect(not any(pointers), "no replica has written a pointer")
+    cluster.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
+    pointers = [host.disk.scan(Family.META, b"index/k", b"index/l", limit=1) for host in cluster.hosts]
+    cluster.expect(not any(pointers), "no replica has written a pointer")
 
 
 # ---- rounds
 
 
 @shaped(nodes=3)
-def tombstone_beside_an_earlier_release(stage: Stage) -> None:
+def tombstone_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
     """One member knows no fences, so a round collects the tombstone."""
-    deletion = _Deletion(stage)
+    deletion = _Deletion(cluster)
     del deletion.last.node.runner._answers[Op.GC_FENCE]
     deletion.leader.node.cluster.peer_ops[deletion.last.id] -= {Op.GC_FENCE}
-    stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
+    cluster.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
 
 
 @shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
-def deleted_again_before_its_round(stage: Stage) -> None:
+def deleted_again_before_its_round(cluster: ScenarioCluster) -> None:
     """A record changes while it waits for a round. The new tombstone must rest for its own minute."""
-    _hold(stage)
-    deletion = _Deletion(stage, age_s=70)
-    deletion.leader.node.runner.task(TombstoneCollection).add(deletion.key, deletion.tombstone.digest())
+    _hold(cluster)
+    deletion = _Deletion(cluster, age_s=70)
+    deletion.leader.node.runner.task(KeyCollection).add(deletion.key, deletion.tombstone.digest())
     again = deletion.successor(deletion.tombstone, None, deletion.leader.node.coordinator.time)
     for host in deletion.replicas:
         _replica(host).merge(deletion.key, again)
-    stage.wait(6)
+    cluster.wait(6)
     deletion.expect_kept()

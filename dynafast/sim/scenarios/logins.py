@@ -10,7 +10,7 @@ from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session, SessionEndedError, State
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.cluster import Stage
+from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.sim.workloads.programs import Program
 
 HOUR_MS = 3_600_000
@@ -51,13 +51,13 @@ class WebServer(Program):
         return session
 
 
-class Shop(Stage):
+class Shop(ScenarioCluster):
     """Three nodes and two web servers. After `divide`, *near* reaches two nodes, and *far* the third."""
 
     OPTIONS: ClassVar[dict[str, Any]] = {"nodes": 3}
 
     def begin(self) -> None:
-        """See `Stage`."""
+        """See `ScenarioCluster`."""
         super().begin()
         self.near, self.far = WebServer(self.sim, "near"), WebServer(self.sim, "far")
         for server in (self.near, self.far):

@@ -9,7 +9,7 @@ from dynafast._ext.data.record import Record
 from dynafast.client.calls import Call
 from dynafast.client.calls.apply import State
 from dynafast.client.results import Version
-from dynafast.core.copies.apply import Applying, _Request
+from dynafast.core.copies.apply import Applier, _Request
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.faults.operators import told
@@ -110,7 +110,7 @@ def _collect(pair: Pair, key: bytes) -> None:
 
 def page_arrives_after_gc(pair: Pair) -> None:
     """The second step of a page reaches the seats again after its key was deleted and collected. It stays deleted."""
-    with patch.object(Applying, "ask", autospec=True, side_effect=Applying.ask) as ask:
+    with patch.object(Applier, "ask", autospec=True, side_effect=Applier.ask) as ask:
         pair.call(pair.target, restoring(KEY))
     _collect(pair, KEY)
     for task, peer, fields, _ in (call.args for call in ask.call_args_list):

@@ -7,55 +7,55 @@ from typing import Any
 from dynafast._ext.keys import item_key
 from dynafast.protocol import Op
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.cluster import Stage
+from dynafast.sim.scenarios.cluster import ScenarioCluster
 
 KEY = b"cart"
 ITEM = item_key(KEY, b"item")
 
 
-def range_at_a_stale_replica(stage: Stage) -> None:
+def range_at_a_stale_replica(cluster: ScenarioCluster) -> None:
     """The coordinator has missed all items, so its slice reaches further than those of the others. No item is lost."""
-    stale, writer, _ = stage.holders(ITEM)
+    stale, writer, _ = cluster.holders(ITEM)
     names = [b"a", b"b", b"c", b"d", b"e"]
     stale.disk.full = True
     for name in names:
-        stage.put(writer, item_key(KEY, name), b"value")
-    stage.expect(_names(stage, stale, limit=2) == names, "each item comes once")
-    stage.expect(_names(stage, stale, limit=2, reverse=True) == names[::-1], "each item comes once, backwards")
+        cluster.put(writer, item_key(KEY, name), b"value")
+    cluster.expect(_names(cluster, stale, limit=2) == names, "each item comes once")
+    cluster.expect(_names(cluster, stale, limit=2, reverse=True) == names[::-1], "each item comes once, backwards")
 
 
-def range_over_a_missed_delete(stage: Stage) -> None:
+def range_over_a_missed_delete(cluster: ScenarioCluster) -> None:
     """The coordinator has missed the deletion of an item. The tombstones of the others hide its value."""
-    stale = _miss_delete(stage)
-    stage.expect(_names(stage, stale) == [], "the deleted item is not shown")
+    stale = _miss_delete(cluster)
+    cluster.expect(_names(cluster, stale) == [], "the deleted item is not shown")
 
 
-def range_while_a_tombstone_is_collected(stage: Stage) -> None:
+def range_while_a_tombstone_is_collected(cluster: ScenarioCluster) -> None:
     """The coordinator has read a deleted value. The other replicas respond only after the tombstone is collected."""
-    stale = _miss_delete(stage)
-    stage.wait(60)
-    others = [host for host in stage.holders(ITEM) if host is not stale]
+    stale = _miss_delete(cluster)
+    cluster.wait(60)
+    others = [host for host in cluster.holders(ITEM) if host is not stale]
     held: list[Callable[[], None]] = []
     for host in others:
         _hold_slices(host, held)
-    answers = stage.send(stale, Op.RANGE, KEY, {"timeout": 60_000})
-    stage.until(lambda: held, "the coordinator asks another replica")
+    answers = cluster.send(stale, Op.RANGE, KEY, {"timeout": 60_000})
+    cluster.until(lambda: held, "the coordinator asks another replica")
     stale.disk.full = False
-    stage.until(lambda: not any(stage.stores(host, ITEM) for host in others), "the tombstone is collected")
+    cluster.until(lambda: not any(cluster.stores(host, ITEM) for host in others), "the tombstone is collected")
     for host in others:
         del host.node.answer_request
     for respond in held:
         respond()
-    stage.until(lambda: answers, "the range read ends")
-    stage.expect(answers[0] and answers[0][0] == Op.OK and answers[0][2][0] == [], f"no item is shown: {answers}")
+    cluster.until(lambda: answers, "the range read ends")
+    cluster.expect(answers[0] and answers[0][0] == Op.OK and answers[0][2][0] == [], f"no item is shown: {answers}")
 
 
-def _miss_delete(stage: Stage) -> Host:
+def _miss_delete(cluster: ScenarioCluster) -> Host:
     """Write and delete `ITEM`. Return the replica that has missed the deletion; its disk is still full."""
-    stale, writer, _ = stage.holders(ITEM)
-    seen = stage.put(writer, ITEM, b"value", w=3)
+    stale, writer, _ = cluster.holders(ITEM)
+    seen = cluster.put(writer, ITEM, b"value", w=3)
     stale.disk.full = True
-    stage.put(writer, ITEM, None, seen, pw=2)
+    cluster.put(writer, ITEM, None, seen, pw=2)
     return stale
 
 
@@ -72,12 +72,12 @@ def _hold_slices(host: Host, held: list[Callable[[], None]]) -> None:
     host.node.answer_request = hold  # type: ignore[method-assign]
 
 
-def _names(stage: Stage, host: Host, **options: object) -> list[bytes]:
+def _names(cluster: ScenarioCluster, host: Host, **options: object) -> list[bytes]:
     """Return the names of all items of `KEY`, page by page."""
     names: list[bytes] = []
     cursor = None
     while True:
-        rows, cursor, *_ = stage.ok(host, Op.RANGE, KEY, {**options, "cursor": cursor})
+        rows, cursor, *_ = cluster.ok(host, Op.RANGE, KEY, {**options, "cursor": cursor})
         names += [row[0] for row in rows]
         if cursor is None:
             return names

@@ -5,39 +5,39 @@ from random import Random
 from dynafast.sim.faults.sickness import NARROW_RATES, narrowed, starved, unwritable
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.cluster import Stage, shaped
+from dynafast.sim.scenarios.cluster import ScenarioCluster, shaped
 from dynafast.sim.workloads.overload import BatchJob, Surge
 from dynafast.sim.workloads.sickness import Cure, SickRun
 
 
 @shaped(nodes=3)
-def one_node_starved(stage: Stage) -> None:
+def one_node_starved(cluster: ScenarioCluster) -> None:
     """A node returns, and hardly gets the CPU. All clients are served, and it catches up."""
-    stage.sim.wait(SickRun(stage.sim, stage.hosts[0], starved, behind=True).unrest)
+    cluster.sim.wait(SickRun(cluster.sim, cluster.hosts[0], starved, behind=True).unrest)
 
 
 @shaped(nodes=3)
-def one_link_narrow(stage: Stage) -> None:
+def one_link_narrow(cluster: ScenarioCluster) -> None:
     """A node returns behind a link on which one hint takes nine seconds. All clients are served, and it catches up."""
-    stage.sim.wait(SickRun(stage.sim, stage.hosts[0], _narrowest, behind=True).unrest)
+    cluster.sim.wait(SickRun(cluster.sim, cluster.hosts[0], _narrowest, behind=True).unrest)
 
 
 @shaped(nodes=3)
-def one_disk_refuses_writes(stage: Stage) -> None:
+def one_disk_refuses_writes(cluster: ScenarioCluster) -> None:
     """A disk refuses writes. All clients are served, including the Redis client that stays with its node."""
-    stage.sim.wait(SickRun(stage.sim, stage.hosts[0], unwritable, behind=False).unrest)
+    cluster.sim.wait(SickRun(cluster.sim, cluster.hosts[0], unwritable, behind=False).unrest)
 
 
 @shaped(nodes=3)
-def one_node_busy(stage: Stage) -> None:
+def one_node_busy(cluster: ScenarioCluster) -> None:
     """A batch job delays a node's heartbeats. The node keeps its clients, and each command is applied once."""
-    stage.sim.wait(BatchJob(stage.sim, stage.hosts[0], checked=True).unrest)
+    cluster.sim.wait(BatchJob(cluster.sim, cluster.hosts[0], checked=True).unrest)
 
 
 @shaped(nodes=3)
-def one_node_overloaded(stage: Stage) -> None:
+def one_node_overloaded(cluster: ScenarioCluster) -> None:
     """A node is offered three times its capacity. It keeps serving in time, and what it refuses has no effect."""
-    stage.sim.wait(Surge(stage.sim, stage.hosts[0], checked=True).unrest)
+    cluster.sim.wait(Surge(cluster.sim, cluster.hosts[0], checked=True).unrest)
 
 
 def _narrowest(sim: SimulatedCluster, host: Host, rng: Random) -> Cure:

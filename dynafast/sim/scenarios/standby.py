@@ -13,7 +13,7 @@ from dynafast.client.calls import Call
 from dynafast.client.calls.apply import State
 from dynafast.client.results import Version
 from dynafast.core.copies import apply
-from dynafast.core.copies.apply import Applying
+from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.errors import DynafastError
@@ -26,19 +26,19 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, US
 from dynafast.sim.run import Simulation
 from dynafast.sim.scenarios.cluster import KEY, shaped
-from dynafast.sim.scenarios.feed import FeedStage
+from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Begin, Program
 from dynafast.sim.workloads.standby import MirrorProcess, check_equal, mirror_once, promote, second_cluster
 from dynafast.standby import ClusterRole
 
 
-class Pair(FeedStage):
-    """Two clusters of three nodes. The steps of a `FeedStage` concern the one that `at` has chosen."""
+class Pair(FeedCluster):
+    """Two clusters of three nodes. The steps of a `FeedCluster` concern the one that `at` has chosen."""
 
     workload = "standby"
 
     def begin(self) -> None:
-        """See `Stage`."""
+        """See `ScenarioCluster`."""
         super().begin()
         self.source = self.sim
         self.target = second_cluster(self.sim, "standby", partitions=4, replicas=3, r=2, w=2, feed=AMPLE)
@@ -241,7 +241,7 @@ def power_cut_after_a_restore(pair: Pair) -> None:
 def mirror_is_replaced(pair: Pair) -> None:
     """A second mirror starts, and the standby is promoted. A request of the first one deletes nothing after that."""
     first = MirrorProcess(pair.source, pair.target)
-    with stalled(Applying, "_load"):
+    with stalled(Applier, "_load"):
         requests = _follow(pair, partial(pair.write, pair.source, b"old"))
     second = MirrorProcess(pair.source, pair.target)
     second_requests = _follow(pair, lambda: None)
@@ -277,7 +277,7 @@ def request_spans_promotion(pair: Pair) -> None:
 
 def agreement_spans_promotion(pair: Pair) -> None:
     """A node pauses just before the agreement about a mirrored atomic key. A change after the promotion stays."""
-    _span_promotion(pair.without_pages(), Applying, "_agree", pair.atomic)
+    _span_promotion(pair.without_pages(), Applier, "_agree", pair.atomic)
     pair.expect(pair.atomic(pair.target, None)[2][0] == b"new", "the later change stays")
 
 
@@ -285,7 +285,7 @@ def read_spans_promotion(pair: Pair) -> None:
     """One node is read before the promotion. Another misses it, and is read after a later write. That stays."""
     process = MirrorProcess(pair.source, pair.without_pages().target)
     pair.wait(2)
-    with stalled(Applying, "_load") as reads:
+    with stalled(Applier, "_load") as reads:
         pair.write(pair.source, b"old")
         pair.until(lambda: len(reads) > 1, "the reads arrive")
         process.kill()

@@ -45,7 +45,7 @@ class Follower:
         self.sim, self.name, self.prefix = sim, name, prefix
         self.copy: dict[bytes, Change] = {}
         self.cursor: bytes | None = None
-        self.process: Process | None = None
+        self.process: FollowerProcess | None = None
         self.follows = True
         self.gaps = self.caught_up = self.check_at = self.deliveries = self._starts = 0
         self._last: dict[bytes, Change] = {}
@@ -58,7 +58,7 @@ class Follower:
         """Start a process. After each page it sleeps for ``go_on(page)`` nanoseconds, or ends if that is None."""
         self.stop()
         self._starts += 1
-        self.process = Process(self, f"{self.name}.{self._starts}", go_on)
+        self.process = FollowerProcess(self, f"{self.name}.{self._starts}", go_on)
 
     def stop(self) -> None:
         """Kill the process."""
@@ -165,7 +165,7 @@ class Follower:
         self.copy, self.cursor = {}, None
 
 
-class Process(Program):
+class FollowerProcess(Program):
     """One process of a `Follower`. After an error it ends, and the next one resumes from the saved cursor."""
 
     def __init__(self, follower: Follower, name: str, go_on: Callable[[ChangePage], int | None]) -> None:

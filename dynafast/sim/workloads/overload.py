@@ -9,7 +9,7 @@ from typing import Any
 
 from dynafast._ext.codec import FrameReader, frame
 from dynafast._ext.sim.wires import End
-from dynafast.core.health.monitor import Health
+from dynafast.core.health.monitor import HealthMonitor
 from dynafast.protocol import Op, meaning
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -52,7 +52,7 @@ class _Overload:
         while process.alive and not all(task.done for task in self._tasks[1:]):
             yield Sleep(LOOK_NS)
             for host in self._sim.running:
-                if fault := host.node.runner.task(Health).fault:
+                if fault := host.node.runner.task(HealthMonitor).fault:
                     self._failed("healthy-serves", f"{host.name} has stepped down: {fault.value}")
         process.charge(0)
 

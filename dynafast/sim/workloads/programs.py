@@ -7,7 +7,7 @@ from functools import partial
 from random import Random
 from typing import Any, Self, TypeVar
 
-from dynafast._ext.client.core import Close, Core, Open, Wake, Write
+from dynafast._ext.client.core import Close, Core, Open, Send, Wake
 from dynafast._ext.client.exchange import Wait, advance
 from dynafast._ext.client.link import Link, Ticket
 from dynafast._ext.client.messages import Request
@@ -187,7 +187,7 @@ class Program(Owner):
             for effect in effects:
                 if isinstance(effect, Wake):
                     self._world.after(0, self._wake)
-                elif isinstance(effect, Write):
+                elif isinstance(effect, Send):
                     end = self._ends.get(effect.link)
                     if end is not None and self._risks_only_copy(end):
                         network.reset(end)

@@ -1,7 +1,7 @@
 """An operator who switches a cluster to the current data format, while clients work and faults strike."""
 
 from dynafast.client.calls import Call
-from dynafast.core.formats.switch import Upgrade
+from dynafast.core.formats.switch import FormatSwitch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS, SECOND
@@ -13,7 +13,7 @@ RETRY_NS = 200 * MS
 LATEST_NS = 20 * SECOND  # the switch begins by then, however slow the clients are
 
 
-class FormatSwitch:
+class Upgrader:
     """Runs ``dynafast upgrade`` at some point in the first half of the clients' operations, until it succeeds."""
 
     def __init__(self, sim: SimulatedCluster) -> None:
@@ -28,7 +28,7 @@ class FormatSwitch:
         if self._sim.format < NEW_FORMAT:
             return f"the switch of the format has not succeeded: {self._error}"
         for host in self._sim.running:
-            if (enabled := host.node.runner.task(Upgrade).stage.enabled) < NEW_FORMAT:
+            if (enabled := host.node.runner.task(FormatSwitch).stage.enabled) < NEW_FORMAT:
                 return f"{host.name} still writes format {enabled}"
         return None
 

@@ -45,4 +45,4 @@ def _of_the_load_generator(address: str) -> dict[str, dict[str, Any]]:
     driver = {name: getattr(target, name) for name in ("nodes", "greeting", "get_tail", "put_tail", "owners")}
     driver |= {"codec": resolve_name(target.codec), "begin_tls": None, "routed": True, "connections": 1}
     driver |= {"mix": (2000, 2000, 2000, 2000, 1000, 1000), "timeout_ns": 10**9}
-    return {"dynafast._ext.load.driver.Driver": driver}
+    return {"dynafast._ext.load.driver.LoadDriver": driver}
