@@ -37,7 +37,7 @@ def take_sealed(iterator not None, bytes down_to or None, Py_ssize_t limit, Py_s
     cdef list found = []
     cdef Py_ssize_t size = 0
     cdef bytes key, stored
-    key_of, value_of, go_on = iterator.key, iterator.value, iterator.next if down_to is None else iterator.prev
+    key_of, value_of, advance = iterator.key, iterator.value, iterator.next if down_to is None else iterator.prev
     while len(found) < limit and size < size_max:
         key = key_of()
         if key is None or (down_to is not None and key < down_to):
@@ -45,7 +45,7 @@ def take_sealed(iterator not None, bytes down_to or None, Py_ssize_t limit, Py_s
         stored = value_of()
         size += len(stored)
         found.append((key, _value_or_error(key, stored)))
-        go_on()
+        advance()
     return found
 
 

@@ -84,7 +84,7 @@ class _Disk:
     written: dict[Path, int] = field(default_factory=dict)  # length
     durable: dict[Path, int] = field(default_factory=dict)  # length
     unlisted: set[Path] = field(default_factory=set)  # made, but their folder was not synced since
-    _under_way: dict[tuple[int, int], tuple[int, set[Path]]] = field(default_factory=dict)
+    _in_flight: dict[tuple[int, int], tuple[int, set[Path]]] = field(default_factory=dict)
 
     def play(self, events: Iterable[Event]) -> "_Disk":
         for event in events:
@@ -103,9 +103,9 @@ class _Disk:
                 self._rename(path, event.to)
             elif event.kind == "sync-begin":
                 here = {made for made in self.unlisted if made.parent == path}
-                self._under_way[event.pid, event.sync] = (self.written.get(path, 0), here)
+                self._in_flight[event.pid, event.sync] = (self.written.get(path, 0), here)
             elif event.kind == "sync-end":
-                length, listed = self._under_way.pop((event.pid, event.sync))
+                length, listed = self._in_flight.pop((event.pid, event.sync))
                 self.unlisted -= listed
                 if path in self.written:
                     self.durable[path] = max(self.durable[path], min(length, self.written[path]))

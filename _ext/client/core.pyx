@@ -616,18 +616,18 @@ cdef class Core:
         """Learn from answers, and wake those who wait for them, but for the owner *woken*."""
         cdef Ticket ticket
         for ticket in settled:
-            if isinstance(ticket.answer, Receipted):
-                self.hear((<Receipted>ticket.answer).told, ticket.link.address)
-                if (<Receipted>ticket.answer).is_forwarded():
+            if isinstance(ticket.response, Receipted):
+                self.hear((<Receipted>ticket.response).told, ticket.link.address)
+                if (<Receipted>ticket.response).is_forwarded():
                     self.ring_stale = True
-            elif ticket.request is not None and ticket.request.op == CHANGE and isinstance(ticket.answer, Done):
-                result = (<Done>ticket.answer).result
+            elif ticket.request is not None and ticket.request.op == CHANGE and isinstance(ticket.response, Done):
+                result = (<Done>ticket.response).result
                 if isinstance(result, list) and len(result) == 4 and is_uint(result[3]):
                     self.hear(result[3], ticket.link.address)
             if ticket is self.ring_ticket:
                 self.ring_ticket = None
-                if isinstance(ticket.answer, Done):
-                    self.learn((<Done>ticket.answer).result)
+                if isinstance(ticket.response, Done):
+                    self.learn((<Done>ticket.response).result)
             if ticket.owner is not None and ticket.owner is not woken:
                 woken = ticket.owner
                 self.pending.append(Wake(woken))

@@ -66,7 +66,7 @@ cdef bint _has_witness(Core core, Link link, bytes key, double now) except -1:
     cdef Link other
     cdef str address = None
     if last is not None:
-        if last.answer is not None and last.link.heard_at - silence.witness_at <= prompt_s:
+        if last.response is not None and last.link.heard_at - silence.witness_at <= prompt_s:
             return True
         if not last.is_settled():
             if now - silence.witness_at <= prompt_s:

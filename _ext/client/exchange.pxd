@@ -74,7 +74,7 @@ cdef class Wait:
 
 
 cdef class Steps(Wait):
-    cdef object answer
+    cdef object response
 
     cdef bint proceed(self) except -1
     cdef int give_up(self) except -1
@@ -120,7 +120,7 @@ cdef class Exchange(Steps):
     cdef bint judge(self) except -1
     cdef int refuse(self, error) except -1
     cdef int lose_track(self) except -1
-    cdef bint send_anew(self, error) except -1
+    cdef bint send_again(self, error) except -1
     cdef double pause_s(self) except? -1
 
 
@@ -129,4 +129,4 @@ cdef class Batch(Steps):
     cdef list exchanges             # in order; those that have ended become None
     cdef Py_ssize_t left            # how many have not ended
 
-    cdef int end(self, Py_ssize_t i, answer) except -1
+    cdef int end(self, Py_ssize_t i, response) except -1

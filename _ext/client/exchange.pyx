@@ -96,7 +96,7 @@ cdef class Steps(Wait):
                 yield self
         finally:
             self.give_up()
-        return self.answer
+        return self.response
 
     def close(self):
         """Give up."""
@@ -322,18 +322,18 @@ cdef class Exchange(Steps):
     cdef bint note_loser(self, Ticket ticket) except -1:
         """Learn from the copy that the exchange does not continue with. Return whether it may have taken effect."""
         cdef str address = ticket.link.address
-        if isinstance(ticket.answer, RequestError):
-            self.core.refused(address, ticket.answer)
+        if isinstance(ticket.response, RequestError):
+            self.core.refused(address, ticket.response)
         if not (self.effect and is_unknown(ticket)):
             return False
-        self.failure = ticket.answer or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
+        self.failure = ticket.response or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
         self.lose_track()
         return True
 
     cdef bint rests(self) except -1:
         """After a refusal as ``overloaded``, pause before the next node is asked, unless the budget covers that."""
         cdef double now, rest_s
-        if not isinstance((<Ticket>self.ticket).answer, OverloadedError) or self.core.hedging.spend(OVERDRAFT):
+        if not isinstance((<Ticket>self.ticket).response, OverloadedError) or self.core.hedging.spend(OVERDRAFT):
             return False
         now = self.core.now()
         rest_s = min(RESTS_S.pause(self.overloads), (self.deadline - now) / 2) * self.core.random.uniform(0.5, 1.0)
@@ -349,24 +349,24 @@ cdef class Exchange(Steps):
         cdef Ticket ticket = self.ticket
         cdef double took_s = ticket.link.heard_at - self.asked_at
         ticket.link.recall(ticket)
-        if self.has_stray_hedge and not holds_for_all_copies(self.request, ticket.answer):
+        if self.has_stray_hedge and not holds_for_all_copies(self.request, ticket.response):
             return False                # only a further retry can tell the outcome
-        if ticket.answer is not None:
-            if isinstance(ticket.answer, self.request.result):
+        if ticket.response is not None:
+            if isinstance(ticket.response, self.request.result):
                 if self.request.op == PUT and (self.unknown is not None or self.request.repeat):
-                    _check_stamp(self, ticket.answer)
+                    _check_stamp(self, ticket.response)
                 if self.hedgeable:
                     self.core.hedging.responded(self.address, took_s)
                 if self.listen_at != _FOREVER and took_s > 0:
                     note_latency(ticket.link, took_s)
                 if took_s > LATE_S and self.key is not None:
                     self.core.doubt(self.address, ticket.link.heard_at)
-                self.answer = ticket.answer
-                (<Response>self.answer).degraded = self.degradation is not None and self.degradation.lowered
+                self.response = ticket.response
+                (<Response>self.response).degraded = self.degradation is not None and self.degradation.lowered
                 return True
-            if not isinstance(ticket.answer, RequestError):
+            if not isinstance(ticket.response, RequestError):
                 raise PeerProtocolError(f"not a response to a {Op(self.request.op).name}")
-            self.refuse(ticket.answer)
+            self.refuse(ticket.response)
         elif ticket.handed:
             self.failure = ticket.failure or RequestTimeoutError(f"{self.address} did not respond in time")
             if self.effect:
@@ -375,7 +375,7 @@ cdef class Exchange(Steps):
             cause = ticket.failure or self.core.not_handed(ticket)
             if not isinstance(self.failure, RequestError) or isinstance(cause, RequestError):
                 self.failure = cause
-        if ticket.answer is None and ticket.link.blameless:
+        if ticket.response is None and ticket.link.blameless:
             self.choice.tried.remove(self.address)     # the node has not failed, so this try does not count
         return False
 
@@ -385,7 +385,7 @@ cdef class Exchange(Steps):
         self.failure = error
         if self.effect and said.unknown:
             self.lose_track()
-        elif error.code in ("late", "future-time") and self.unknown is None and self.send_anew(error):
+        elif error.code in ("late", "future-time") and self.unknown is None and self.send_again(error):
             self.choice.tried.remove(self.address)
         elif error.code == "unauthenticated" and self.core.renew(self.address):
             self.choice.tried.remove(self.address)
@@ -405,7 +405,7 @@ cdef class Exchange(Steps):
         self.request.repeat = self.request.once()
         return 0
 
-    cdef bint send_anew(self, error) except -1:
+    cdef bint send_again(self, error) except -1:
         """Give a write that was refused for its time the one that the node names, as if it were first sent now.
 
         Return False if the node names no better time.
@@ -455,7 +455,7 @@ cdef class Batch(Steps):
 
     def __init__(self, Core core not None, list exchanges not None):
         self.core = core
-        self.answer = exchanges[:]
+        self.response = exchanges[:]
         self.exchanges = [exchange if isinstance(exchange, Exchange) else None for exchange in exchanges]
         self.left = len(exchanges) - self.exchanges.count(None)
 
@@ -479,7 +479,7 @@ cdef class Batch(Steps):
             if exchange.is_due(now) or self.core.closed:
                 try:
                     if exchange.proceed():
-                        self.end(i, exchange.answer)
+                        self.end(i, exchange.response)
                         continue
                 except DynafastError as error:
                     self.end(i, error)
@@ -494,8 +494,8 @@ cdef class Batch(Steps):
                 exchange.give_up()
         return 0
 
-    cdef int end(self, Py_ssize_t i, answer) except -1:
-        self.answer[i] = answer
+    cdef int end(self, Py_ssize_t i, response) except -1:
+        self.response[i] = response
         self.exchanges[i] = None
         self.left -= 1
         return 0
@@ -508,7 +508,7 @@ def advance(steps):
     """
     cdef PyObject *next = NULL
     if isinstance(steps, Steps):
-        return (<Steps>steps).answer if (<Steps>steps).proceed() else steps
+        return (<Steps>steps).response if (<Steps>steps).proceed() else steps
     PyIter_Send(steps, None, &next)
     result = <object>next
     Py_DECREF(result)                   # it was handed over, and `result` has a reference of its own

@@ -28,9 +28,9 @@ cdef bint holds_for_all_copies(Request request, response) except -1:
 
 cdef bint is_unknown(Ticket ticket) except -1:
     """Whether a copy may have been executed, and no response tells its outcome."""
-    if ticket.answer is None:
+    if ticket.response is None:
         return ticket.handed
-    return isinstance(ticket.answer, RequestError) and meaning(ticket.answer.code).unknown
+    return isinstance(ticket.response, RequestError) and meaning(ticket.response.code).unknown
 
 
 cdef double hedge_time(Core core, Ticket ticket) except? -1:
@@ -69,7 +69,7 @@ cdef class Race:
 
     cdef bint has_hedge_won(self) except -1:
         """Whether the hedge has the result. One with fallbacks may be staler than one that is merely late."""
-        response = self.hedge.answer
+        response = self.hedge.response
         if isinstance(response, RequestError):
             return is_listed_refusal(self.request, response)
         if self.for_silence:
@@ -79,7 +79,7 @@ cdef class Race:
         return isinstance(response, Done) and self.request.preferred is None
 
     cdef bint settles_both(self, Ticket first) except -1:
-        return not self.effect or holds_for_all_copies(self.request, first.answer)
+        return not self.effect or holds_for_all_copies(self.request, first.response)
 
     cdef Ticket finish(self, Ticket first, double patience_s):
         """Return the ticket to continue with, which is *first* or the hedge, and give up the other."""

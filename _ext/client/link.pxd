@@ -19,7 +19,7 @@ cdef class Ticket:
     cdef readonly double deadline
     cdef readonly object owner
     cdef readonly bint handed
-    cdef readonly object answer
+    cdef readonly object response
     cdef readonly object failure
     cdef Request request
     cdef Py_ssize_t size
@@ -75,10 +75,10 @@ cdef class Link:
     cdef int put_ping(self) except -1
     cpdef connected(self, double now)
     cdef int take(self, const uint8_t *data, Py_ssize_t size, double now) except -1
-    cdef bint take_answer(self, const uint8_t *data, Py_ssize_t size) except -1
+    cdef bint take_response(self, const uint8_t *data, Py_ssize_t size) except -1
     cdef int take_decoded(self, list item, double now) except -1
     cdef int greeted(self, list item, double now) except -1
-    cdef int settle(self, Ticket ticket, answer) except -1
+    cdef int settle(self, Ticket ticket, response) except -1
     cdef int put(self, list message) except -1
     cdef bint has_room(self, double now)
     cdef bint is_uploading(self) except -1

@@ -25,7 +25,7 @@ class Ticket:
     deadline: float
     owner: object
     handed: bool
-    answer: Response | DynafastError | None
+    response: Response | DynafastError | None
     failure: DynafastError | None
     @property
     def settled(self) -> bool: ...

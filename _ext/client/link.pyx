@@ -74,7 +74,7 @@ cdef class Ticket:
     """
 
     cdef bint is_settled(self) noexcept:
-        return self.answer is not None or self.failure is not None
+        return self.response is not None or self.failure is not None
 
     @property
     def settled(self):
@@ -156,7 +156,7 @@ cdef class Link:
         if self.state == CLOSED:
             ticket.failure = DynafastError("the connection is closed")
         elif self.predates_items and _is_for_items(request):
-            ticket.answer = _refusal_of_items(self.address)
+            ticket.response = _refusal_of_items(self.address)
         else:
             self.queue[ticket.number] = ticket
         return ticket
@@ -265,22 +265,22 @@ cdef class Link:
 
     cdef int take(self, const uint8_t *data, Py_ssize_t size, double now) except -1:
         """Handle one message. Answers to gets and puts are read straight from the bytes, all others are decoded."""
-        return self.take_answer(data, size) or self.take_decoded(self.reader.message(data, size), now)
+        return self.take_response(data, size) or self.take_decoded(self.reader.message(data, size), now)
 
-    cdef bint take_answer(self, const uint8_t *data, Py_ssize_t size) except -1:
+    cdef bint take_response(self, const uint8_t *data, Py_ssize_t size) except -1:
         """Handle one message if it is the answer to a get or a put; else return False."""
         cdef Cursor c
         cdef uint64_t fields, op, number
         cdef Ticket ticket
-        cdef Receipted answer
+        cdef Receipted response
         c.at = data
         c.end = data + size
         if self.state == OPEN and read_expect(&c, ARRAY, &fields) and read_uint(&c, &op) and read_uint(&c, &number):
             ticket = self.handed.get(number)
             if ticket is not None:
-                answer = read_receipted(&c, op, fields, ticket.request)
-                if answer is not None:
-                    self.settle(ticket, answer)
+                response = read_receipted(&c, op, fields, ticket.request)
+                if response is not None:
+                    self.settle(ticket, response)
                     return True
         return False
 
@@ -289,7 +289,7 @@ cdef class Link:
         cdef Ticket ticket
         if item[0] == PART:
             whole = self.reader.join(item)
-            if whole is None or self.take_answer(<const uint8_t *>PyBytes_AS_STRING(whole), PyBytes_GET_SIZE(whole)):
+            if whole is None or self.take_response(<const uint8_t *>PyBytes_AS_STRING(whole), PyBytes_GET_SIZE(whole)):
                 return 0
             item = self.reader.whole(whole)
         if self.state == GREETING:
@@ -297,15 +297,15 @@ cdef class Link:
         if len(item) < 3 or type(item[1]) is not int or not 0 <= item[1] < 2**64:
             raise PeerProtocolError("a response must be [op, id, ...]")
         ticket = self.handed.get(item[1])
-        answer = read_decoded(item, None if ticket is None else ticket.request)
+        response = read_decoded(item, None if ticket is None else ticket.request)
         if item[1] == 0:                # the node answers no request, but gives up the connection
-            if isinstance(answer, RequestError) and answer.code == "stopping":
+            if isinstance(response, RequestError) and response.code == "stopping":
                 for ticket in list(self.handed.values()):
-                    self.settle(ticket, answer)     # it has not done what it has not answered
-            if isinstance(answer, RequestError):
-                raise answer
+                    self.settle(ticket, response)   # it has not done what it has not answered
+            if isinstance(response, RequestError):
+                raise response
             raise PeerProtocolError("the node sent a response with id 0 that is not an error")
-        return 0 if ticket is None else self.settle(ticket, answer)
+        return 0 if ticket is None else self.settle(ticket, response)
 
     cdef int greeted(self, list item, double now) except -1:
         cdef Ticket ticket
@@ -321,14 +321,14 @@ cdef class Link:
         for ticket in PyDict_Values(self.queue) if self.predates_items else ():
             if _is_for_items(ticket.request):
                 del self.queue[ticket.number]
-                ticket.answer = _refusal_of_items(self.address)
+                ticket.response = _refusal_of_items(self.address)
                 self.settled.append(ticket)
         return 0
 
-    cdef int settle(self, Ticket ticket, answer) except -1:
+    cdef int settle(self, Ticket ticket, response) except -1:
         del self.handed[ticket.number]
         self.handed_bytes -= ticket.size
-        ticket.answer = answer
+        ticket.response = response
         self.settled.append(ticket)
         return 0
 

@@ -290,7 +290,7 @@ cdef object read_decoded(list item, Request request):
     """
     cdef Buffer out
     cdef Cursor c
-    cdef Receipted answer
+    cdef Receipted response
     cdef Py_ssize_t size = len(item)
     if item[0] == OK and size == 3:
         return Done(item[2])
@@ -302,9 +302,9 @@ cdef object read_decoded(list item, Request request):
             encode_item(out, field, 1)
         c.at = out.data
         c.end = out.data + out.size
-        answer = read_receipted(&c, item[0], size, request)
-        if answer is not None:
-            return answer
+        response = read_receipted(&c, item[0], size, request)
+        if response is not None:
+            return response
     raise PeerProtocolError(f"not a response: op {item[0]!r} with {size} fields")
 
 

@@ -265,7 +265,7 @@ cdef class GarbageCollector:
         cdef Local local
         cdef Record held
         cdef Py_ssize_t partition = self.records.partition_of(object_key)
-        if partition in self.records.broken:
+        if partition in self.records.corrupt_partitions:
             return HOLDS_OTHER
         try:
             data = _stored(self.records, object_key, self.disk.is_slow)
@@ -273,7 +273,7 @@ cdef class GarbageCollector:
                 return HOLDS_NOTHING
             held = load_stored(data, &local)
         except CorruptRecordError:
-            self.records.damage(object_key)
+            self.records.note_corrupt(object_key)
             return HOLDS_OTHER
         if local.hint_count:
             return HOLDS_HINT

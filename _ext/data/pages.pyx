@@ -67,7 +67,7 @@ cdef class PageReader:
         for key, value in found:
             private = _private_size(value)
             if private < 0:
-                self.replica.damage(key)
+                self.replica.note_corrupt(key)
                 self.corrupt.append(key)
             else:
                 put_bytes(self.out, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
@@ -149,7 +149,7 @@ cdef class PageMerger:
             elif held[key]:
                 known.append((key, record))
             else:                           # it may have been newer: a repair must ask all replicas
-                self.replica.damage(key)
+                self.replica.note_corrupt(key)
                 self.corrupt.append(key)
         self.insert(fresh)
         for key, record in known:

@@ -52,7 +52,7 @@ cdef Record look_up(Records records, bytes object_key, Local *local):
         data = records.disk.get(object_key)
         return None if data is None else load_stored(data, local)
     except CorruptRecordError:
-        records.damage(object_key)
+        records.note_corrupt(object_key)
         raise
 
 
@@ -77,7 +77,7 @@ cdef tuple _compare(Records records, bytes object_key, uint64_t digest):
     cdef Py_ssize_t partition = records.partition_of(object_key)
     cdef Local local
     cdef Record held
-    if records.broken and partition in records.broken:
+    if records.corrupt_partitions and partition in records.corrupt_partitions:
         return OTHER, None
     try:
         held = look_up(records, object_key, &local)

@@ -35,8 +35,8 @@ cdef class Records:
     cdef readonly int partitions
     cdef int bits                   # log2 of partitions
     cdef bytearray modes            # per partition its Mode
-    cdef readonly set damaged       # object keys whose record cannot be read
-    cdef readonly set broken        # partitions of which a range cannot be read
+    cdef readonly set corrupt_keys  # object keys whose record cannot be read
+    cdef readonly set corrupt_partitions  # partitions of which a range cannot be read
     cdef public uint64_t records_read   # by background tasks, since the start
     cdef public bint shared         # other nodes have replicas of these records, and ask for them by digest
     cdef readonly uint64_t boot     # id of this start, as in `Local`
@@ -56,7 +56,7 @@ cdef class Records:
     cdef int expect(self, bytes object_key) except -1
     cdef object arrive(self, bytes object_key, object data)
     cdef int depart(self, bytes object_key) except -1
-    cdef int damage(self, bytes object_key) except -1
+    cdef int note_corrupt(self, bytes object_key) except -1
     cdef bytes sealed(self, bytes object_key, Record record, const Local *local)
     cpdef list stored(self, Py_ssize_t partition, bytes start, bytes end, int limit)
     cdef list readable(self, Py_ssize_t partition, bytes start, bytes end, int limit)

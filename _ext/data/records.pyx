@@ -24,7 +24,7 @@ from dynafast._ext.data.record cimport borrow_stored, gc_due, gone_at, last_of, 
 
 cdef enum:
     LENT_MAX = 16 * 1024            # a larger record is not lent: the request may have to wait for memory for it
-    DAMAGED_MAX = 100_000           # records remembered as unreadable; others are found again when they are read
+    CORRUPT_MAX = 100_000           # records remembered as unreadable; others are found again when they are read
 
 cdef object _OBJECTS = Family.OBJECTS
 cdef object _ON_DISK = ON_DISK
@@ -80,7 +80,7 @@ cdef class Records:
         hot: the cache.
 
     Attributes:
-        damaged: object keys whose record cannot be read. broken: partitions of which a range cannot be read.
+        corrupt_keys: object keys whose record cannot be read. broken: partitions of which a range cannot be read.
         records_read: how many records background tasks have read from the store.
 
     Every method that reads the store can raise StoreError, and CorruptRecordError for what cannot be read.
@@ -102,8 +102,8 @@ cdef class Records:
         self.partitions = partitions
         self.bits = (<object>partitions).bit_length() - 1
         self.modes = bytearray(partitions)
-        self.damaged = set()
-        self.broken = set()
+        self.corrupt_keys = set()
+        self.corrupt_partitions = set()
 
     def __dealloc__(self):
         PyMem_Free(self.epochs)
@@ -141,12 +141,12 @@ cdef class Records:
         if record is not None:
             return record
         try:
-            data = self.disk.glance(object_key)
+            data = self.disk.peek(object_key)
             if data is _ON_DISK:
                 return None
             return self.decoded(object_key, partition, data, local)
         except CorruptRecordError:
-            self.damage(object_key)
+            self.note_corrupt(object_key)
             raise
 
     cdef Record cached(self, bytes object_key, Py_ssize_t partition, Local *local, bint borrow):
@@ -177,7 +177,7 @@ cdef class Records:
         also do as the record that a write replaces, with an empty private part.
         """
         cdef Record stand_in
-        if self.broken and self.partition_of(object_key) in self.broken:
+        if self.corrupt_partitions and self.partition_of(object_key) in self.corrupt_partitions:
             return None
         if not self.hot.digests.has(object_key, digest, replaceable=to_replace):
             return None
@@ -211,7 +211,7 @@ cdef class Records:
         try:
             return self.decoded(object_key, partition, self.disk.get(object_key), local)
         except CorruptRecordError:
-            self.damage(object_key)
+            self.note_corrupt(object_key)
             raise
 
     cdef Record decoded(self, bytes object_key, Py_ssize_t partition, bytes data, Local *local):
@@ -236,7 +236,7 @@ cdef class Records:
     def prefetch(self, bytes position not None):
         """Load the blocks at which the records of a position begin. Return False if a thread must do that."""
         try:
-            return self.disk.glance(position) is not _ON_DISK
+            return self.disk.peek(position) is not _ON_DISK
         except StoreError:                  # if it concerns these records, `between` raises it too
             return True
 
@@ -247,7 +247,7 @@ cdef class Records:
         try:
             page = self.disk.scan(_OBJECTS, start, end, limit=limit, reverse=reverse)
         except CorruptRecordError:
-            self.broken.add(self.partition_of(start))
+            self.corrupt_partitions.add(self.partition_of(start))
             raise
         if len(page) == limit:
             return page, True
@@ -280,7 +280,7 @@ cdef class Records:
         except StoreError as error:
             self.hot.depart(object_key)
             if isinstance(error, CorruptRecordError):
-                self.damage(object_key)
+                self.note_corrupt(object_key)
             return error
         self.hot.arrive(object_key, data or b"", self.epochs[partition])
         return None
@@ -289,11 +289,11 @@ cdef class Records:
         """End a background read: all requests that waited for it have seen its result."""
         return self.hot.depart(object_key)
 
-    cdef int damage(self, bytes object_key) except -1:
+    cdef int note_corrupt(self, bytes object_key) except -1:
         """Note that a record cannot be read. The cache drops it too: a cached copy would hide that it needs repair."""
         self.hot.forget(object_key)
-        if len(self.damaged) < DAMAGED_MAX:
-            self.damaged.add(object_key)
+        if len(self.corrupt_keys) < CORRUPT_MAX:
+            self.corrupt_keys.add(object_key)
         return 0
 
     # ---- for background tasks
@@ -325,7 +325,7 @@ cdef class Records:
         try:
             page = self.disk.scan(_OBJECTS, start, end, limit=limit)
         except CorruptRecordError:
-            self.broken.add(partition)
+            self.corrupt_partitions.add(partition)
             raise
         self.records_read += len(page)
         return page
@@ -341,6 +341,6 @@ cdef class Records:
                 except CorruptRecordError as error:
                     value = error
             if isinstance(value, CorruptRecordError):
-                self.damage(key)
+                self.note_corrupt(key)
             found.append((key, value))
         return found

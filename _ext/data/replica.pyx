@@ -32,7 +32,7 @@ MODE_NONE, MODE_PULLED, MODE_SEATED, MODE_GIVEN = NONE, PULLED, SEATED, GIVEN
 
 _MODE = b"mode/"
 _MODE_END = b"mode0"                # the first key behind all that begin with _MODE
-_ROUND = b"round"
+_EPOCH = b"round"
 
 cdef object _OBJECTS = Family.OBJECTS
 cdef object _META = Family.META
@@ -115,8 +115,8 @@ cdef class Replica(Records):
         self.own = bytearray(partitions)
         self.given = bytearray(partitions)
         self.unsynced = {}
-        number = store.read(_META, _ROUND)
-        self.round = self.round_written = 0 if number is None else int.from_bytes(number, "big")
+        number = store.read(_META, _EPOCH)
+        self.epoch = self.epoch_written = 0 if number is None else int.from_bytes(number, "big")
         for page in walk(store, _META, _MODE, _MODE_END, limit=1000):
             for key, value in page:
                 if isinstance(value, CorruptRecordError):
@@ -175,8 +175,8 @@ cdef class Replica(Records):
         except BaseException:
             self.journal.rollback(mark)
             raise
-        if self.damaged:
-            self.damaged.discard(object_key)
+        if self.corrupt_keys:
+            self.corrupt_keys.discard(object_key)
         if atomic:
             self.unsynced[object_key] = self.disk.sequence + (stage and not hinted)
         if hinted:
@@ -302,7 +302,7 @@ cdef class Replica(Records):
         if is_atomic(object_key):
             self.unsynced[object_key] = self.disk.sequence
         self.hot.forget(object_key)
-        self.damaged.discard(object_key)
+        self.corrupt_keys.discard(object_key)
 
     def forget(self, bytes object_key not None):
         """Delete a record that cannot be read, with its hints. Only for a key of which no other node has anything."""
@@ -312,7 +312,7 @@ cdef class Replica(Records):
         self.journal.write(batch, self.trees.exclude(self.partition_of(object_key), object_key))
         self.hot.forget(object_key)
         self.hints.removed(hints)
-        self.damaged.discard(object_key)
+        self.corrupt_keys.discard(object_key)
 
     # ---- pulls and drops
 
@@ -348,28 +348,28 @@ cdef class Replica(Records):
     def cleared(self, Py_ssize_t partition):
         """Finish a clearance once it is written: unreadable records without hints are gone; the tree is built anew."""
         self.check_partition(partition)
-        self.damaged = {key for key in self.damaged if self.partition_of(key) != partition or self.hints.pointers(key)}
-        self.broken.discard(partition)
+        self.corrupt_keys = {key for key in self.corrupt_keys if self.partition_of(key) != partition or self.hints.pointers(key)}
+        self.corrupt_partitions.discard(partition)
         self.trees.rebuild(partition)
 
     # ---- the GC epoch
 
-    def write_round(self, uint64_t number):
-        """Write *number* as the round number to the store; call `take_round` once it is on disk."""
-        if number > self.round_written:
+    def write_epoch(self, uint64_t number):
+        """Write *number* as the round number to the store; call `take_epoch` once it is on disk."""
+        if number > self.epoch_written:
             batch = Batch(frees_space=True)     # or one full disk would stop all GC
-            batch.put(_META, _ROUND, (<object>number).to_bytes(8, "big"))
+            batch.put(_META, _EPOCH, (<object>number).to_bytes(8, "big"))
             self.disk.write(batch)
-            self.round_written = number
+            self.epoch_written = number
 
-    def take_round(self, uint64_t number):
-        """Use *number*, which `write_round` wrote, from now on: frames with a lower round number are refused."""
-        if number > self.round_written:     # after a restart this node would accept frames that it has refused
+    def take_epoch(self, uint64_t number):
+        """Use *number*, which `write_epoch` wrote, from now on: frames with a lower round number are refused."""
+        if number > self.epoch_written:     # after a restart this node would accept frames that it has refused
             raise InvariantViolation(f"GC epoch {number} is used before it is written")
-        if number > self.round:
-            self.round = number
+        if number > self.epoch:
+            self.epoch = number
 
-    def raise_round(self, uint64_t number):
+    def raise_epoch(self, uint64_t number):
         """Write and use *number* as the round number at once; it is durable with the next flush."""
-        self.write_round(number)
-        self.take_round(number)
+        self.write_epoch(number)
+        self.take_epoch(number)

@@ -318,7 +318,7 @@ cdef class Trees:
         bounds = pieces.next_cut(large)
         if bounds is None:
             return True
-        if len(large.sums) == 1 and any([large.start <= key < large.end for key in self.records.damaged]):
+        if len(large.sums) == 1 and any([large.start <= key < large.end for key in self.records.corrupt_keys]):
             pieces.forget(number)           # the cut would end there, as below
             return True
         try:
@@ -354,7 +354,7 @@ cdef class Trees:
                 else:
                     self._next_unbuilt()
             except CorruptRecordError:
-                self.records.broken.add(partition)
+                self.records.corrupt_partitions.add(partition)
                 self._next_unbuilt()
         return bool(self.unbuilt)
 
@@ -404,7 +404,7 @@ cdef class Trees:
         batch, hinted = Batch(), []
         for key, value in page:
             if isinstance(value, CorruptRecordError):
-                self.records.damage(key)
+                self.records.note_corrupt(key)
                 cost += _cost(value)
                 continue
             record = load_stored(value, &local)
@@ -483,7 +483,7 @@ cdef class Trees:
             self.scrub_cursor = page[len(page) - 1][0] + b"\0"
             return False
         self.scrubbed = -1
-        corrupt = {self._leaf_of(key) for key in self.records.damaged if start <= key < end}    # `exclude` sums these
+        corrupt = {self._leaf_of(key) for key in self.records.corrupt_keys if start <= key < end}  # `exclude` sums these
         sums = self.scrub_tree.nodes + self.scrub_tree.inner
         self._correct(partition, [(leaf, sums[leaf]) for leaf in range(LEAVES) if leaf not in corrupt])
         return True

@@ -75,7 +75,7 @@ cdef class HttpConnection:
     cdef readonly object transport
     cdef object _handle, _connections, _parser, _socket, _watchdog
     cdef list _queue                    # the requests without a response
-    cdef HttpRequest _receiving             # the one whose body is arriving; None: the body is discarded
+    cdef HttpRequest _receiving         # the one whose body is arriving; None: the body is discarded
     cdef object _handler                # of the first request
     cdef bint _wants_body, _is_paused, _is_full, _is_stopping, _is_idle
     cdef bint _is_lingering             # the last response is written, and all further input is discarded

@@ -575,21 +575,21 @@ cdef class LoadDriver(Links):
     cdef void arrived(self, int index) noexcept:
         cdef Conn *conn = &self.conns[index]
         cdef int64_t now = clock()
-        cdef LoadResponse answer
+        cdef LoadResponse response
         cdef int got = 0
         cdef int64_t served_ns = conn.heard_ns
         conn.heard_ns = self.silences.nodes[conn.node].heard_ns = now
         while conn.fd >= 0:
-            got = self.codec.next(&conn.wire, &answer)
+            got = self.codec.next(&conn.wire, &response)
             if got != 1:
                 break
-            if answer.kind == CONTROL:
+            if response.kind == CONTROL:
                 conn.dirty = True
                 if not conn.open:
                     self.mark_open(index)
-            elif self.routed and answer.id == self.slot_count:
+            elif self.routed and response.id == self.slot_count:
                 conn.heard_ns = served_ns  # the response to a PING does not keep a request from being overdue
-            elif self.answered(index, &answer, now):
+            elif self.answered(index, &response, now):
                 conn.heard_ns = served_ns = now
             else:
                 got = -1
@@ -599,36 +599,36 @@ cdef class LoadDriver(Links):
         elif conn.wire.input.start == conn.wire.input.end:
             conn.wire.input.start = conn.wire.input.end = 0
 
-    cdef bint answered(self, int index, LoadResponse *answer, int64_t now) noexcept:
+    cdef bint answered(self, int index, LoadResponse *response, int64_t now) noexcept:
         """Settle the request that an answer belongs to; False if there is none."""
         cdef Conn *conn = &self.conns[index]
         cdef Slot *slot
-        if answer.id < 0:
+        if response.id < 0:
             if conn.first == conn.last:
                 return False
-            answer.id = conn.queue[conn.first & self.queue_mask]
+            response.id = conn.queue[conn.first & self.queue_mask]
             conn.first += 1
-        if answer.id >= self.slot_count:
+        if response.id >= self.slot_count:
             return False
-        slot = &self.slots[answer.id]
+        slot = &self.slots[response.id]
         if slot.conn != index:
             return False
-        if answer.kind == FOUND and slot.counts:
-            self.versions[min(answer.versions, <uint32_t>VERSIONS_MAX)] += 1
-        if answer.kind == FAILED:
-            self.refused(<int>answer.id, answer, now)
-        elif answer.kind == MISSING and is_reading(slot):
-            self.fail(<int>answer.id, now, "not found")
-        elif not self.checks.is_right(slot, answer):
+        if response.kind == FOUND and slot.counts:
+            self.versions[min(response.versions, <uint32_t>VERSIONS_MAX)] += 1
+        if response.kind == FAILED:
+            self.refused(<int>response.id, response, now)
+        elif response.kind == MISSING and is_reading(slot):
+            self.fail(<int>response.id, now, "not found")
+        elif not self.checks.is_right(slot, response):
             self.wrong += 1
-            self.fail(<int>answer.id, now, "wrong value")
+            self.fail(<int>response.id, now, "wrong value")
         elif slot.kind == CHANGE and not slot.second:
             slot.second = True
             self.keys.select(slot.key)
-            self.write(<int>answer.id, answer, now)
+            self.write(<int>response.id, response, now)
         else:
             self.done += slot.counts
-            self.settle(<int>answer.id, now, slot.kind)
+            self.settle(<int>response.id, now, slot.kind)
         return True
 
     cdef void settle(self, int index, int64_t now, int kind) noexcept:
@@ -646,9 +646,9 @@ cdef class LoadDriver(Links):
 
     # ---- failures
 
-    cdef void refused(self, int index, const LoadResponse *answer, int64_t now) noexcept:
-        cdef size_t size = min(answer.error_size, <size_t>REASON_SIZE)
-        cdef str code = (<const char *>answer.error)[:size].decode("utf-8", "replace")
+    cdef void refused(self, int index, const LoadResponse *response, int64_t now) noexcept:
+        cdef size_t size = min(response.error_size, <size_t>REASON_SIZE)
+        cdef str code = (<const char *>response.error)[:size].decode("utf-8", "replace")
         if meaning(code).then is Next.GIVE_UP:
             self.fail(index, now, code)
         else:

@@ -16,20 +16,20 @@ cdef class Checks:
     cdef inline uint64_t last_sum(self, uint64_t key) noexcept:
         return self.sums[key] if key < WATCHED else 0
 
-    cdef inline bint is_right(self, const Slot *slot, LoadResponse *answer) noexcept:
+    cdef inline bint is_right(self, const Slot *slot, LoadResponse *response) noexcept:
         if slot.kind == RANGE:
-            return answer.kind == ROWS and self.is_right_page(slot, answer)
+            return response.kind == ROWS and self.is_right_page(slot, response)
         if self.keys.counters and slot.kind != DELETE:
-            return self.is_right_sum(slot, answer)
+            return self.is_right_sum(slot, response)
         if is_reading(slot):
-            return answer.kind == FOUND and self.keys.right(slot.key, answer.value, answer.size)
+            return response.kind == FOUND and self.keys.right(slot.key, response.value, response.size)
         return True
 
-    cdef bint is_right_sum(self, const Slot *slot, const LoadResponse *answer) noexcept:
+    cdef bint is_right_sum(self, const Slot *slot, const LoadResponse *response) noexcept:
         """A read must show at least the sum that was known when it began, and an increment more than that."""
-        cdef int64_t found = <int64_t>answer.number, least = <int64_t>slot.last_sum + 1
+        cdef int64_t found = <int64_t>response.number, least = <int64_t>slot.last_sum + 1
         if is_reading(slot):
-            found = take_decimal(answer.value, answer.value + answer.size) if answer.kind == FOUND else -1
+            found = take_decimal(response.value, response.value + response.size) if response.kind == FOUND else -1
             least = <int64_t>slot.last_sum
         if found < least:
             return False

@@ -30,9 +30,9 @@ cdef struct Cursor:
     const uint8_t *end
 
 
-cdef Codec ordinary = Codec(greet=greet, get=get, put=put, next=next_answer, ordered=False)
-cdef Codec atomic = Codec(greet=greet, get=read, put=set_atomic, next=next_answer, ordered=False)
-cdef Codec counters = Codec(greet=greet, get=read, put=increment, next=next_answer, ordered=False)
+cdef Codec ordinary = Codec(greet=greet, get=get, put=put, next=next_response, ordered=False)
+cdef Codec atomic = Codec(greet=greet, get=read, put=set_atomic, next=next_response, ordered=False)
+cdef Codec counters = Codec(greet=greet, get=read, put=increment, next=next_response, ordered=False)
 ORDINARY, ATOMIC, COUNTERS = wrap_codec(&ordinary), wrap_codec(&atomic), wrap_codec(&counters)
 
 
@@ -215,15 +215,15 @@ cdef int take_string(Cursor *cursor, int major, const uint8_t **data, size_t *si
     return 0
 
 
-cdef int take_context(Cursor *cursor, LoadResponse *answer) noexcept nogil:
+cdef int take_context(Cursor *cursor, LoadResponse *response) noexcept nogil:
     """Take the context: bytes or null."""
     if cursor.at < cursor.end and cursor.at[0] == NULL_ITEM:
         cursor.at += 1
         return 0
-    return take_string(cursor, BYTES, &answer.context, &answer.context_size)
+    return take_string(cursor, BYTES, &response.context, &response.context_size)
 
 
-cdef int take_found(Cursor *cursor, LoadResponse *answer) noexcept nogil:
+cdef int take_found(Cursor *cursor, LoadResponse *response) noexcept nogil:
     """Take the versions and the context; the answer's value is that of the latest version."""
     cdef uint64_t versions = 0, fields = 0, actor = 0, counter = 0, time = 0, latest = 0, expiry = 0
     cdef const uint8_t *data = NULL
@@ -240,14 +240,14 @@ cdef int take_found(Cursor *cursor, LoadResponse *answer) noexcept nogil:
             return -1
         if take_string(cursor, BYTES, &data, &size) or (fields == 6 and take(cursor, UINT, &expiry)):
             return -1
-        if answer.value is NULL or time >= latest:
-            latest, answer.value, answer.size = time, data, size
-    answer.versions = <unsigned int>versions
-    answer.kind = FOUND if versions else MISSING
-    return take_context(cursor, answer)
+        if response.value is NULL or time >= latest:
+            latest, response.value, response.size = time, data, size
+    response.versions = <unsigned int>versions
+    response.kind = FOUND if versions else MISSING
+    return take_context(cursor, response)
 
 
-cdef int take_written(Cursor *cursor, LoadResponse *answer) noexcept nogil:
+cdef int take_written(Cursor *cursor, LoadResponse *response) noexcept nogil:
     cdef uint64_t fields = 0, number = 0, live = 0
     if take(cursor, ARRAY, &fields) or fields != 3:
         return -1
@@ -255,29 +255,29 @@ cdef int take_written(Cursor *cursor, LoadResponse *answer) noexcept nogil:
         return -1
     if take(cursor, UINT, &live):
         return -1
-    answer.versions = <unsigned int>live
-    answer.kind = STORED
-    return take_context(cursor, answer)
+    response.versions = <unsigned int>live
+    response.kind = STORED
+    return take_context(cursor, response)
 
 
-cdef int take_result(Cursor *cursor, LoadResponse *answer) noexcept nogil:
+cdef int take_result(Cursor *cursor, LoadResponse *response) noexcept nogil:
     """Take the result of an OK: a page of a range, or an atomic key's value, new version or sum."""
     cdef uint64_t fields = 0
     if take(cursor, ARRAY, &fields) or fields != 4 or cursor.at >= cursor.end:
         return -1
     if cursor.at[0] == NULL_ITEM:
-        answer.kind = MISSING
+        response.kind = MISSING
         return 0
     if cursor.at[0] >> 5 == BYTES:
-        answer.kind, answer.versions = FOUND, 1
-        return take_string(cursor, BYTES, &answer.value, &answer.size)
+        response.kind, response.versions = FOUND, 1
+        return take_string(cursor, BYTES, &response.value, &response.size)
     if cursor.at[0] >> 5 == ARRAY:
-        if take(cursor, ARRAY, &answer.number):
+        if take(cursor, ARRAY, &response.number):
             return -1
-        answer.kind, answer.value, answer.size = ROWS, cursor.at, cursor.end - cursor.at
+        response.kind, response.value, response.size = ROWS, cursor.at, cursor.end - cursor.at
         return 0
-    answer.kind = STORED
-    return take(cursor, UINT, &answer.number)
+    response.kind = STORED
+    return take(cursor, UINT, &response.number)
 
 
 cdef int64_t take_row(LoadResponse *page, LoadResponse *row) noexcept nogil:
@@ -300,7 +300,7 @@ cdef bint has_cursor(const LoadResponse *page) noexcept nogil:
     return page.size and page.value[0] != NULL_ITEM
 
 
-cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
+cdef int next_response(Wire *wire, LoadResponse *response) noexcept nogil:
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
     cdef size_t have = buffer.end - buffer.start, size
@@ -314,26 +314,26 @@ cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
         return -1
     if have < 4 + size:
         return 0
-    memset(answer, 0, sizeof(LoadResponse))
+    memset(response, 0, sizeof(LoadResponse))
     cursor.at, cursor.end = data + 4, data + 4 + size
     buffer.start += 4 + size
     if take(&cursor, ARRAY, &fields) or fields < 2 or take(&cursor, UINT, &op) or take(&cursor, UINT, &id):
         return -1
     if id == 0:  # the answer to HELLO, or an error that ends the connection
-        answer.kind = CONTROL
+        response.kind = CONTROL
         return -1 if op else 1
-    answer.id = <int64_t>id - 1
+    response.id = <int64_t>id - 1
     if op == 9 and fields == 6:
-        status = take_found(&cursor, answer)
+        status = take_found(&cursor, response)
     elif op == 10 and fields == 8:
-        status = take_written(&cursor, answer)
+        status = take_written(&cursor, response)
     elif op == 8 and fields == 3:
-        status = take_result(&cursor, answer)
+        status = take_result(&cursor, response)
     elif op == 11 and fields == 5:
-        answer.kind = FAILED
-        status = take_string(&cursor, TEXT, &answer.error, &answer.error_size)
+        response.kind = FAILED
+        status = take_string(&cursor, TEXT, &response.error, &response.error_size)
     else:
         status = -1
     if status:
-        fail(answer, b"not an answer we can read")
+        fail(response, b"not an answer we can read")
     return 1

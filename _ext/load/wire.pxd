@@ -131,8 +131,8 @@ cdef inline void put_text(Buffer *buffer, const char *text) noexcept nogil:
     put_bytes(buffer, text, strlen(text))
 
 
-cdef inline void fail(LoadResponse *answer, const char *why) noexcept nogil:
-    answer.kind, answer.error, answer.error_size = FAILED, <const uint8_t *>why, strlen(why)
+cdef inline void fail(LoadResponse *response, const char *why) noexcept nogil:
+    response.kind, response.error, response.error_size = FAILED, <const uint8_t *>why, strlen(why)
 
 
 cdef inline void put_decimal(Buffer *buffer, uint64_t value) noexcept nogil:

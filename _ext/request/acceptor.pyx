@@ -52,7 +52,7 @@ cdef bint is_proposal(Record record) noexcept:
 
 
 cdef bint cast_vote(
-    RequestTable table, Operation voter, Py_ssize_t partition, uint64_t ballot, uint64_t round, Record proposal
+    RequestTable table, Operation voter, Py_ssize_t partition, uint64_t ballot, uint64_t epoch, Record proposal
 ) except -1:
     """Promise *ballot*, or accept *proposal* under it. *voter* goes on once the store has accepted that.
 
@@ -66,10 +66,10 @@ cdef bint cast_vote(
     cdef Record held, voted
     if table.view.mine(partition) == 0:
         raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
-    if injected("late-ballot"): round = table.replica.round
-    if round < table.replica.round:
+    if injected("late-ballot"): epoch = table.replica.epoch
+    if epoch < table.replica.epoch:
         raise RefusedError(
-            f"this node is at GC epoch {table.replica.round}", {"round": table.replica.round}, code="stale-round"
+            f"this node is at GC epoch {table.replica.epoch}", {"round": table.replica.epoch}, code="stale-round"
         )
     if table.me.full:
         table.commits.commit()              # other writes may not use the reserve
@@ -102,7 +102,7 @@ cdef bint _vote_from_reserve(RequestTable table, Operation voter, Record record,
 
 
 cdef int on_ballot(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot, bytes proposal
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot, bytes proposal
 ) except -1:
     """Respond to a PREPARE of *ballot*, or to an ACCEPT of *proposal*."""
     cdef uint64_t position = position_in(table, key)
@@ -110,30 +110,30 @@ cdef int on_ballot(
     cdef bytes object_key = object_key_of(position, key)
     cdef Record state = None
     cdef Acknowledgement acceptance
-    cdef Operation answer
+    cdef Operation response
     cdef DeferredChange deferred
     if table.refuses_early(conn, id):
         return 0
     try:
         if proposal is None:
-            answer = show_record(table, conn, id, partition)
+            response = show_record(table, conn, id, partition)
         else:
             state = decode_record(proposal)
             ballot = accepted(state) if is_proposal(state) else 0
-            answer = acceptance = Acknowledgement.__new__(Acknowledgement)
+            response = acceptance = Acknowledgement.__new__(Acknowledgement)
             acceptance.table = table
             acceptance.peer = conn
             acceptance.peer_id = id
             acceptance.seats = table.view.mine(partition)
             acceptance.flush = True
             if injected("vote-before-flush"): acceptance.flush = False
-        answer.object_key = object_key
+        response.object_key = object_key
         if not is_atomic(object_key) or ballot == 0 or ballot >> 63:
             raise ValueError("the key is not atomic, or there is no ballot")
         table.clock.observe(ballot)
-        if not cast_vote(table, answer, partition, ballot, round, state):
+        if not cast_vote(table, response, partition, ballot, epoch, state):
             deferred = DeferredChange.__new__(DeferredChange)
-            deferred.round, deferred.ballot, deferred.proposal = round, ballot, proposal
+            deferred.epoch, deferred.ballot, deferred.proposal = epoch, ballot, proposal
             size = 0 if proposal is None else PyBytes_GET_SIZE(proposal)
             deferred.bind(table, conn, id, key, object_key)
             return deferred.await_record(size, peer_deadline(table))
@@ -151,9 +151,9 @@ cdef int on_ballot(
 cdef class DeferredChange(Deferred):
     """A PREPARE or an ACCEPT: the voter's part of an agreement."""
 
-    cdef uint64_t round
+    cdef uint64_t epoch
     cdef uint64_t ballot
     cdef bytes proposal
 
     cdef int begin(self) except -1:
-        return on_ballot(self.table, self.conn, self.id, self.key, self.round, self.ballot, self.proposal)
+        return on_ballot(self.table, self.conn, self.id, self.key, self.epoch, self.ballot, self.proposal)

@@ -205,7 +205,7 @@ cdef class Agreement(NodeOperation):
     cdef Promise promise
     cdef Queue queue
     cdef Contention contention
-    cdef NodeOperation step               # its latest `Prepare`, `Accept` or `AgreementPause`; None: no request waits
+    cdef NodeOperation step         # its latest `Prepare`, `Accept` or `AgreementPause`; None: no request waits
     cdef int64_t started_ns         # when this attempt began
     cdef list preparation           # the timeline of this attempt's PREPARE; None: it was short, or not needed
 
@@ -269,12 +269,12 @@ cdef class Agreement(NodeOperation):
     cdef int ask_for_promise(self, Prepare ballot, Record own) except -1:
         """Choose a ballot above all that this node has heard of, and send PREPARE."""
         cdef bint alone
-        ballot.previous, ballot.round = self.promise.ballot, self.table.replica.round
+        ballot.previous, ballot.epoch = self.promise.ballot, self.table.replica.epoch
         try:
-            ballot.number = promise_of(max(self.timestamp(), self.contention.highest, ballot.round)) + STEPS
+            ballot.number = promise_of(max(self.timestamp(), self.contention.highest, ballot.epoch)) + STEPS
         except StoreError as error:
             return self.refuse_all(error)
-        self.promise.ballot, self.promise.epoch = ballot.number, ballot.round
+        self.promise.ballot, self.promise.epoch = ballot.number, ballot.epoch
         # `need` does not tell: it is also 1 if several workers on one host serve the seats.
         alone = ballot.count == 1 and ballot.majority(pending=True, same=False, digest=0)
         if injected("alone-by-need"): alone = ballot.need == 1
@@ -296,7 +296,7 @@ cdef class Agreement(NodeOperation):
         now = self.table.clock.now()
         for request in self.queue.take_all():
             request.outcome = shown.apply(request.change, now, floor=0)
-            request.answer(shown)
+            request.deliver(shown)
         return self.advance()
 
     cdef int propose_over(self, Record newest, bint implies_promise) except -1:
@@ -338,7 +338,7 @@ cdef class Agreement(NodeOperation):
             register = apply_change(request, register, now, epoch, log)
         self.promise.ballot += 1
         self.promise.hold(register, self.promise.ballot)
-        ballot.number, ballot.round = self.promise.ballot, epoch
+        ballot.number, ballot.epoch = self.promise.ballot, epoch
         ballot.proposal = with_register(register, ballot.number, now)
         return ballot.ask_all()
 
@@ -353,7 +353,7 @@ cdef class Agreement(NodeOperation):
         if log is not None:
             log.extend(self.promise.register, self.table.now_ns)
         for request in self.queue.take_batch():
-            request.answer(request.outcome.register)
+            request.deliver(request.outcome.register)
         return self.advance()
 
     cdef bint reads_garbage(self, Record own) except -1:
@@ -398,7 +398,7 @@ cdef class Agreement(NodeOperation):
 
     cdef int back_off(self, LeaderBallot failed) except -1:
         """Start again after a pause that grows, since another node leads too or a GC epoch has begun."""
-        cdef int64_t pause_ns = self.contention.back_off(self.table, failed.told_round)
+        cdef int64_t pause_ns = self.contention.back_off(self.table, failed.told_epoch)
         if failed.told_ballot:
             self.contention.hear(failed.told_ballot)
             self.note_rival()

@@ -72,11 +72,11 @@ cdef class Contention:
     cdef int64_t back_off(self, RequestTable table, uint64_t epoch) except -1:
         """Count a failed attempt, and return the pause before the next. *epoch*: the highest that a seat has named."""
         cdef int64_t pause_ns = (table.random64() % (BUCKET_NS << min(self.tries, 4))) if self.tries else 0
-        if epoch > table.replica.round:     # this node may yet be asked to agree to that epoch
+        if epoch > table.replica.epoch:     # this node may yet be asked to agree to that epoch
             self.stale_ns = self.stale_ns or table.now_ns
             if table.now_ns - self.stale_ns >= STALE_WAIT_NS:
                 reached("leader-follows-epoch")
-                table.node.follow_round(epoch)
+                table.node.follow_epoch(epoch)
             else:
                 pause_ns = max(pause_ns, BUCKET_NS)
         self.tries += 1

@@ -46,7 +46,7 @@ cdef class Promise:
 
     cdef bint allows_step(self, RequestTable table) noexcept:
         """Whether it allows another proposal: no GC has begun since, and its ballots are not used up."""
-        return self.epoch == table.replica.round and (self.ballot + 1) % STEPS != 0
+        return self.epoch == table.replica.epoch and (self.ballot + 1) % STEPS != 0
 
     cdef bint matches(self, Record own) noexcept:
         """Whether a record has the last state, and no promise to another node."""

@@ -53,14 +53,14 @@ cdef class LeaderBallot(Ballot):
         """Vote. The other seats are asked once the store has accepted that vote."""
         cdef RequestTable table = self.table
         try:
-            if cast_vote(table, self.own_vote(), self.partition, self.number, self.round, self.proposal):
+            if cast_vote(table, self.own_vote(), self.partition, self.number, self.epoch, self.proposal):
                 return table.commits.bound_staged()
             if self.needs_own_vote():       # the record has left the cache
                 table.backlog.check_deferred(0)
                 return table.backlog.await_read(self)
         except RequestError as error:
             if injected("drop-own-epoch"): error.details.pop("round", None)
-            self.told_ballot, self.told_round = error.details.get("ballot", 0), error.details.get("round", 0)
+            self.told_ballot, self.told_epoch = error.details.get("ballot", 0), error.details.get("round", 0)
         except StoreError:
             pass
         return self.ask_without_own_vote()
@@ -82,7 +82,7 @@ cdef class LeaderBallot(Ballot):
         put_uint(out, PREPARE if self.proposal is None else ACCEPT)
         put_uint(out, self.rid)
         put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
-        put_uint(out, self.round)
+        put_uint(out, self.epoch)
         if self.proposal is None:
             put_uint(out, self.number)
         else:
@@ -108,7 +108,7 @@ cdef class LeaderBallot(Ballot):
         raise NotImplementedError
 
     cdef int lost(self) except -1:
-        if self.told_ballot or self.told_round:
+        if self.told_ballot or self.told_epoch:
             return self.agreement.back_off(self)
         return self.agreement.abandon("unavailable", no_majority(self.holders))
 
@@ -136,7 +136,7 @@ cdef class Prepare(LeaderBallot):
     cdef int won(self) except -1:
         cdef Record record, newest = None
         cdef uint64_t digest = 0
-        cdef bint outdated = self.round != self.table.replica.round
+        cdef bint outdated = self.epoch != self.table.replica.epoch
         cdef int i
         if injected("drop-own-epoch"): outdated = False
         if outdated:                        # GC has begun since the promise: the seats would refuse the state

@@ -248,7 +248,7 @@ cdef class PageBatch:
             if not _is_usual(key, &state, coordinator.has_items):
                 self.status[i] = LEFT
             elif is_atomic(key) and not self.ballot:
-                self.ballot = promise_of(max(coordinator.clock.tick(), coordinator.replica.round)) + STEPS
+                self.ballot = promise_of(max(coordinator.clock.tick(), coordinator.replica.epoch)) + STEPS
 
     @property
     def is_settled(self):

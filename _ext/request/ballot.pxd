@@ -20,9 +20,9 @@ cdef class OwnVote(NodeOperation):
 
 cdef class Ballot(Quorum):
     cdef list records               # per slot the record that the node had; None: no answer yet
-    cdef uint64_t round             # the round number under which this asks
+    cdef uint64_t epoch             # the round number under which this asks
     cdef uint64_t told_ballot       # the highest ballot for which a node has refused a lower one
-    cdef uint64_t told_round        # the highest round number that a node has told
+    cdef uint64_t told_epoch        # the highest round number that a node has told
     cdef int64_t read_ns            # when the record last came from the disk
     cdef int open(self, RequestTable table, bytes object_key, int64_t deadline_ns) except -1
     cdef bint is_open(self) noexcept
@@ -42,9 +42,9 @@ cdef class ChangeRequest(NodeOperation):
     cdef ChangeOutcome outcome
     cdef Register register          # whose version and end the answer tells
     cdef int64_t started_ns
-    cdef NodeOperation awaited            # a read or an agreement; None: only for this node's store
+    cdef NodeOperation awaited      # a read or an agreement; None: only for this node's store
     cdef list earlier               # the timeline of the read in one trip that came before; None: it was short
-    cdef int answer(self, Register register) except -1
+    cdef int deliver(self, Register register) except -1
     cdef int restart(self) except -1
     cdef bint end(self) except -1
     cdef int refuse(self, str code, str message) except -1

@@ -138,11 +138,11 @@ cdef class Ballot(Quorum):
         if op == ERROR:
             message = decode_item(body.at, body.end - body.at)
             details = message[4] if len(message) == 5 and isinstance(message[4], dict) else {}
-            ballot, round = details.get("ballot"), details.get("round")
+            ballot, epoch = details.get("ballot"), details.get("round")
             if isinstance(ballot, int) and 0 < ballot < 2**63:
                 self.told_ballot = max(self.told_ballot, <uint64_t>ballot)
-            if isinstance(round, int) and 0 < round < 2**63:
-                self.told_round = max(self.told_round, <uint64_t>round)
+            if isinstance(epoch, int) and 0 < epoch < 2**63:
+                self.told_epoch = max(self.told_epoch, <uint64_t>epoch)
             return self.fail(place)
         if op not in (FETCHED, STORED) or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &number):
             return self.fail(place)
@@ -183,7 +183,7 @@ cdef class OwnVote(NodeOperation):
 cdef class ChangeRequest(NodeOperation):
     """A client that waits for the outcome of its change, or of its read."""
 
-    cdef int answer(self, Register register) except -1:
+    cdef int deliver(self, Register register) except -1:
         """Answer with the result, and the version and the end that *register* has."""
         cdef Py_ssize_t size
         if self.outcome.code is not None:
@@ -238,7 +238,7 @@ cdef class ChangeRequest(NodeOperation):
         """Respond with an error, and with the time under which the client may send the change again."""
         cdef uint64_t time = self.table.clock.now()
         if code == "late":                  # the epoch and the versions of the key may be ahead of the clock
-            time = max(time, self.table.replica.round, self.outcome.register.newest())
+            time = max(time, self.table.replica.epoch, self.outcome.register.newest())
         details = {"time": time}
         if self.outcome is not None and self.outcome.code == "uncertain" and self.outcome.result is not None:
             details["listed"] = [*self.outcome.result, self.outcome.register.version, self.outcome.register.end]

@@ -210,17 +210,17 @@ cdef class Coordinator(RequestTable):
         return on_fetch(self, conn, id, key, has_digest, digest)
 
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round, bytes record,
+        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record,
         uint64_t replaced,
     ) except -1:
-        return on_store(self, conn, id, key, target, flags, round, record, replaced)
+        return on_store(self, conn, id, key, target, flags, epoch, record, replaced)
 
-    cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot) except -1:
-        on_ballot(self, conn, id, key, round, ballot, None)
+    cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1:
+        on_ballot(self, conn, id, key, epoch, ballot, None)
         return self.proposer.meet_rival(key)
 
-    cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t round, bytes proposal) except -1:
-        on_ballot(self, conn, id, key, round, 0, proposal)
+    cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1:
+        on_ballot(self, conn, id, key, epoch, 0, proposal)
         return self.proposer.meet_rival(key)
 
     def read_range(
@@ -364,16 +364,16 @@ cdef class Coordinator(RequestTable):
         """Have the store accept all staged writes."""
         return self.commits.commit()
 
-    def flushed(self, uint64_t sequence):
+    def synced(self, uint64_t sequence):
         """Tell that everything up to *sequence* is durable."""
         self.commits.synced(sequence)
 
     @property
-    def flush_wanted(self):
+    def sync_wanted(self):
         """Whether an answer waits for a flush."""
-        return self.awaits_flush()
+        return self.awaits_sync()
 
-    cdef bint awaits_flush(self) noexcept:
+    cdef bint awaits_sync(self) noexcept:
         return bool(self.commits.waiting)
 
     @property
@@ -421,7 +421,7 @@ cdef class Coordinator(RequestTable):
         self.enlist(call, timeout_ms)
         peer.link.request(op, call.rid, fields)
 
-    def after_flush(self, done not None):
+    def after_sync(self, done not None):
         """Call *done* once everything written so far is durable."""
         cdef AfterSync request = AfterSync()
         request.done = done
@@ -433,13 +433,13 @@ cdef class Coordinator(RequestTable):
 
     @property
     def has_work(self):
-        """Whether a piece of long work waits for `go_on`."""
+        """Whether a piece of long work waits for `run_slice`."""
         return self.awaits_gap()
 
     cdef bint awaits_gap(self) noexcept:
         return bool(self.pieces)
 
-    def go_on(self):
+    def run_slice(self):
         """Do the next pieces of long work."""
         cdef list pieces = self.pieces
         self.commits.commit()               # background tasks may only read what the store has accepted
@@ -503,7 +503,7 @@ cdef class Coordinator(RequestTable):
         """Return the durations (ns) of the requests answered since the last call, by kind; 2048 at most."""
         return self.stats.take_samples()
 
-    def shown_figures(self):
+    def shown_metrics(self):
         """Return what STATUS shows of the requests that clients have sent to this node."""
         return {**self.stats.shown(), "budget": self.budget.shown(self.now_ns)}
 

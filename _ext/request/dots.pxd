@@ -17,7 +17,7 @@ cdef class DotIssuer:
     ) except -1
     cdef Record added(self, const Version *version, Record held, Record seen)
     cdef Record touched(self, Version *version, Record known, Record seen, const Options *options, uint64_t name)
-    cdef int _repeat_dot(self, Version *version, Record seen, uint64_t sent) except -1
+    cdef int _retry_dot(self, Version *version, Record seen, uint64_t sent) except -1
     cdef int _choose_dot(
         self, bytes key, Version *version, Record held, Record seen, const Local *local
     ) except -1

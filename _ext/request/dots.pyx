@@ -83,7 +83,7 @@ cdef class DotIssuer:
         That is so if it was first sent before the last agreed round, or longer ago than `last_of` allows.
         """
         cdef uint64_t age = max_age(options.ttl_ms), now = self.table.clock.now()
-        cdef uint64_t floor = self.table.clock.floor(self.table.replica.round)
+        cdef uint64_t floor = self.table.clock.floor(self.table.replica.epoch)
         if injected("ended-put"): age = max_age(0)
         if injected("old-put"): age = now
         if injected("late-put"): floor = 0
@@ -113,7 +113,7 @@ cdef class DotIssuer:
             self._check_limits(version.size, held, seen)
         if injected("new-dot"): is_retry = False
         if is_retry:
-            self._repeat_dot(version, seen, options.sent)
+            self._retry_dot(version, seen, options.sent)
         else:
             self._choose_dot(key, version, held, seen, local)
             local.actor = version.actor
@@ -152,7 +152,7 @@ cdef class DotIssuer:
             raise _written_since()
         return record
 
-    cdef int _repeat_dot(self, Version *version, Record seen, uint64_t sent) except -1:
+    cdef int _retry_dot(self, Version *version, Record seen, uint64_t sent) except -1:
         """Give a repeated write its dot and time. They follow from the write alone, so every node gives it the same."""
         version.actor, version.counter, version.time = write_name(version.id), 1, sent
         if seen.covers(version.actor, 1):

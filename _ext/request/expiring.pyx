@@ -70,7 +70,7 @@ cdef class Proposal:
         cdef uint8_t[8] state
         cdef Record held, record
         cdef Local local
-        self.epoch = coordinator.replica.round
+        self.epoch = coordinator.replica.epoch
         self.ballot = promise_of(max(now, self.epoch)) + STEPS
         self.keys, self.records, self.contested = [], [], []
         try:

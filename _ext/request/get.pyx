@@ -176,7 +176,7 @@ cdef class Get(Quorum):
         cdef Py_ssize_t size
         self.deadline_ns = deadline_ns
         self.found = table.replica.nothing
-        self.round = table.replica.round
+        self.epoch = table.replica.epoch
         if table.memory is not None:
             self.memory = table.memory
         try:
@@ -308,7 +308,7 @@ cdef class Get(Quorum):
         return later
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
-        cdef uint64_t seats = 0, round = 0
+        cdef uint64_t seats = 0, epoch = 0
         cdef bint same
         cdef Record theirs
         cdef Slot *slot
@@ -316,7 +316,7 @@ cdef class Get(Quorum):
         if place < 0 or self.slots[place].state != ASKED:
             return 0
         slot = &self.slots[place]
-        if op != FETCHED or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &round):
+        if op != FETCHED or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &epoch):
             return self.fail(place)
         who.answered(self.table.now_ns - slot.sent_ns)
         if read_bool(rest, &same):
@@ -325,15 +325,15 @@ cdef class Get(Quorum):
                 self.found = self.found.merged(self.asked_with)
             if injected("same-is-now"): self.found = wrong.current(self.table.replica, self.object_key, self.found)
         elif not read_null(rest):
-            if round < self.least_round:
+            if epoch < self.least_epoch:
                 return self.fail(place)
             if not self.takes(rest.end - rest.at):
                 return 0
             theirs = decode_record(PyBytes_FromStringAndSize(<const char *>rest.at, rest.end - rest.at))
             slot.digest = theirs.hash()
             self.found = self.found.merged(theirs)
-            if round < self.round:
-                self.round = round
+            if epoch < self.epoch:
+                self.epoch = epoch
         slot.state = DONE
         slot.done_ns = self.table.now_ns
         slot.stated = <uint8_t>seats
@@ -453,13 +453,13 @@ cdef class Get(Quorum):
         cdef Buffer out = table.scratch
         cdef uint64_t rid
         if peer.me:
-            if self.round >= table.replica.round and table.view.mine(self.partition):
+            if self.epoch >= table.replica.epoch and table.view.mine(self.partition):
                 with suppress(StoreError):  # a later read or anti-entropy repairs it
                     table.replica.merge(object_key, record)
         elif peer.reachable():
             out.size = 0
             rid = table.pending.new_rid()   # no operation has this id, so the response is ignored
-            put_store(out, rid, object_key[POSITION_SIZE:], 0, REPAIR, self.round, record)
+            put_store(out, rid, object_key[POSITION_SIZE:], 0, REPAIR, self.epoch, record)
             peer.link.send_message(rid, out.data, out.size)
         return 0
 

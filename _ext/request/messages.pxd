@@ -21,7 +21,7 @@ cdef int put_written(
 ) except -1
 cdef int put_given(Buffer out, Record record, bint give, uint64_t now) except -1
 cdef int put_store(
-    Buffer out, uint64_t rid, bytes key, uint64_t target, int flags, uint64_t round, Record record
+    Buffer out, uint64_t rid, bytes key, uint64_t target, int flags, uint64_t epoch, Record record
 ) except -1
 cdef int put_replace(
     Buffer out, uint64_t rid, bytes key, uint64_t digest, int flags, uint64_t epoch, Record record

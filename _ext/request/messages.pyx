@@ -91,7 +91,7 @@ cdef int put_given(Buffer out, Record record, bint give, uint64_t now) except -1
 
 
 cdef int put_store(
-    Buffer out, uint64_t rid, bytes key, uint64_t target, int flags, uint64_t round, Record record
+    Buffer out, uint64_t rid, bytes key, uint64_t target, int flags, uint64_t epoch, Record record
 ) except -1:
     """Append a STORE message."""
     cdef uint8_t[8] id
@@ -105,7 +105,7 @@ cdef int put_store(
     else:
         put_byte(out, CBOR_NULL)
     put_uint(out, flags)
-    put_uint(out, round)
+    put_uint(out, epoch)
     return put_record(out, record)
 
 

@@ -154,7 +154,7 @@ cdef class ItemRead(ChangeRequest):
     cdef RangePage page
     cdef Py_ssize_t index
 
-    cdef int answer(self, Register register) except -1:
+    cdef int deliver(self, Register register) except -1:
         if not self.over:
             self.end()
             self.page.rows[self.index] = register

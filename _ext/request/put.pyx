@@ -122,7 +122,7 @@ cdef class Put(Replication):
         if options.sent and self.writer.dots.is_late(options):
             write.conn.fail(
                 write.id, "late", "the write was first sent too long ago: a retry could bring back deleted data",
-                {"time": max(table.clock.now(), table.clock.floor(table.replica.round))},
+                {"time": max(table.clock.now(), table.clock.floor(table.replica.epoch))},
             )
             return REFUSED
         if injected("ask-nobody") and options.retry: write.found = self.writer.unseen
@@ -211,7 +211,7 @@ cdef class Put(Replication):
         cdef RequestTable table = self.table
         cdef int stands_in = self.slots[self.place(table.me)].target
         cdef Peer target = None if stands_in < 0 else <Peer>self.slots[stands_in].peer
-        self.epoch = table.replica.round
+        self.epoch = table.replica.epoch
         self.replaced = 0
         if record is held or (held.covers(self.version.actor, self.version.counter) and held.relation(record) & 1):
             self.record = held              # nothing new, but the write may still lack replicas

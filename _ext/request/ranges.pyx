@@ -98,7 +98,7 @@ cdef class Range(Get):
             self.wanted = seats_to_agree(self.wanted, self.hosts, table.view.replicas)
         self.slices = {}
         self.found = table.replica.nothing
-        self.round = table.replica.round
+        self.epoch = table.replica.epoch
         self.memory = table.memory
         self.arrived_ns, self.deadline_ns = self.query.arrived_ns, self.query.deadline_ns
         try:
@@ -183,7 +183,7 @@ cdef class Range(Get):
             self.count_slice(place, result[0] & 0xFF, self.own)
             return self.check_quorum()
         self.count_slice(place, result[0] & 0xFF, decode_slice(self.query.span, result[3], result[2] is True))
-        self.round = min(self.round, <uint64_t>result[1])
+        self.epoch = min(self.epoch, <uint64_t>result[1])
         if not self.differs and self.query.span.atomic:
             patience_ns = DISPUTE_NS + 2 * (self.table.now_ns - self.arrived_ns)
             self.table.pending.remind(self, min(self.table.now_ns + patience_ns, self.deadline_ns))

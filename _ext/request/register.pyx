@@ -239,7 +239,7 @@ cdef class AtomicRead(Ballot):
         self.finish()
         self.request.outcome = register.apply(self.request.change, now, floor=0)
         self.request.awaited = self
-        return self.request.answer(register)
+        return self.request.deliver(register)
 
     cdef int expired(self) except -1:
         cdef int64_t now_ns = self.table.now_ns, until_ns = self.overdue_ns()

@@ -39,7 +39,7 @@ cdef bint _read_alone(RequestTable table, ChangeRequest request, bytes object_ke
     if register is None:
         return False
     request.outcome = register.apply(request.change, now, floor=0)
-    request.answer(register)
+    request.deliver(register)
     return True
 
 
@@ -52,7 +52,7 @@ cdef bint _change_alone(Proposer proposer, LoneChange request, bytes object_key)
     cdef Local local
     cdef Record held, written
     cdef Register register
-    cdef uint64_t now, ballot, epoch = table.replica.round
+    cdef uint64_t now, ballot, epoch = table.replica.epoch
     if _is_unsynced(table, object_key) or not release(proposer, object_key):
         return False
     try:
@@ -95,4 +95,4 @@ cdef class LoneChange(ChangeRequest):
 
     cdef int covered(self) except -1:
         check_synced(self)
-        return self.answer(self.outcome.register)
+        return self.deliver(self.outcome.register)

@@ -142,9 +142,9 @@ cdef class Replication(Quorum):
         cdef Local local
         if not table.pending.has(self) or self.slots[place].state != ASKED:
             return True
-        if table.replica.round < epoch:
+        if table.replica.epoch < epoch:
             if table.now_ns - since_ns >= STALE_WAIT_NS:
-                table.node.follow_round(epoch)      # this node was not asked to agree to that epoch
+                table.node.follow_epoch(epoch)      # this node was not asked to agree to that epoch
             return False
         try:
             held = table.replica.load(self.object_key, &local)
@@ -152,7 +152,7 @@ cdef class Replication(Quorum):
             return True                     # it ends at its deadline
         if held.covers(self.version.actor, self.version.counter):
             self.compare(held)
-            self.record, self.epoch = held, table.replica.round
+            self.record, self.epoch = held, table.replica.epoch
             self.send(place, held)
         else:
             self.fail(place)                # the record here was corrupt, and restored from replicas without this write

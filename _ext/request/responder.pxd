@@ -11,7 +11,7 @@ cdef class Acknowledgement(NodeOperation):
     cdef uint64_t peer_id
     cdef uint8_t seats
     cdef bint kept
-    cdef bint flush                 # whether it must wait for a flush
+    cdef bint sync                  # whether it must wait for a flush
     cdef object owners              # the nodes that serve the partition, as [id, seats]; or None
     cdef bytes record               # the merged record, encoded, for a put with `overwrite`; or None
     cdef int send(self, bint synced) except -1
@@ -21,7 +21,7 @@ cdef class RecordResponse(NodeOperation):
     cdef Connection peer
     cdef uint64_t peer_id
     cdef uint8_t seats
-    cdef uint64_t round
+    cdef uint64_t epoch
     cdef bint same                  # the other node has the same record
 
 
@@ -29,7 +29,7 @@ cdef int on_fetch(
     RequestTable table, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest
 ) except -1
 cdef int on_store(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch,
     bytes record, uint64_t replaced,
 ) except -1
 cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition)

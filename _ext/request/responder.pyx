@@ -34,7 +34,7 @@ cdef int on_fetch(
     cdef uint64_t position = position_in(table, key)
     cdef bytes object_key = object_key_of(position, key)
     cdef DeferredFetch deferred
-    cdef RecordResponse answer
+    cdef RecordResponse response
     cdef Local local
     cdef Record record
     cdef Py_ssize_t needed = 0
@@ -61,17 +61,17 @@ cdef int on_fetch(
     unsynced = table.replica.unsynced and object_key in table.replica.unsynced
     if injected("read-unflushed"): unsynced = False
     if unsynced:
-        answer = show_record(table, conn, id, table.view.locate(position))
-        answer.held = record
-        answer.same = same
-        return table.commits.await_sync(answer)
+        response = show_record(table, conn, id, table.view.locate(position))
+        response.held = record
+        response.same = same
+        return table.commits.await_sync(response)
     return _send_fetched(
-        table, conn, id, table.view.mine(table.view.locate(position)), table.replica.round, record, same
+        table, conn, id, table.view.mine(table.view.locate(position)), table.replica.epoch, record, same
     )
 
 
 cdef int on_store(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch,
     bytes record, uint64_t replaced,
 ) except -1:
     """Merge a record. *replaced*: of a REPLACE, the digest of the record from which it descends; else 0."""
@@ -83,17 +83,17 @@ cdef int on_store(
     cdef bytes object_key
     cdef Record incoming, merged, held = None
     cdef Local local
-    cdef Acknowledgement answer
+    cdef Acknowledgement response
     cdef DeferredStore deferred
     cdef tuple holders
     cdef bint kept = False, known = False
     cdef int i, relation
     if table.refuses_early(conn, id):
         return 0
-    if injected("late-frame"): round = table.replica.round
-    if round < table.replica.round:
-        conn.fail(id, "stale-round", f"the record was read before GC epoch {table.replica.round}: read it again",
-                  {"round": table.replica.round})
+    if injected("late-frame"): epoch = table.replica.epoch
+    if epoch < table.replica.epoch:
+        conn.fail(id, "stale-round", f"the record was read before GC epoch {table.replica.epoch}: read it again",
+                  {"round": table.replica.epoch})
         return 0
     if flags & REPAIR and mode in (NONE, GIVEN):
         conn.fail(id, "no-seat", "this node serves no seat of the key's partition")
@@ -114,7 +114,7 @@ cdef int on_store(
         conn.fail(id, "stopping", "this node is shutting down and accepts no more hints")
         return 0
     object_key = object_key_of(position, key)
-    answer = Acknowledgement.__new__(Acknowledgement)
+    response = Acknowledgement.__new__(Acknowledgement)
     try:
         incoming = decode_record(record)
         table.clock.observe(incoming.newest())
@@ -130,7 +130,7 @@ cdef int on_store(
             deferred = DeferredStore.__new__(DeferredStore)
             deferred.target = asked_target
             deferred.flags = flags
-            deferred.round = round
+            deferred.epoch = epoch
             deferred.record = record
             deferred.bind(table, conn, id, key, object_key)
             return deferred.await_record(PyBytes_GET_SIZE(record), peer_deadline(table))
@@ -155,20 +155,20 @@ cdef int on_store(
         return 0
     except StoreError as error:
         return table.fail_store(conn, id, error)
-    answer.table = table
-    answer.peer = conn
-    answer.peer_id = id
-    answer.seats = seats
-    answer.kept = kept
+    response.table = table
+    response.peer = conn
+    response.peer_id = id
+    response.seats = seats
+    response.kept = kept
     if seats == 0 and not flags & REPAIR:
-        answer.owners = [[(<Peer>peer).id, mask] for peer, mask in table.view.seats(partition)]
+        response.owners = [[(<Peer>peer).id, mask] for peer, mask in table.view.seats(partition)]
     elif not relation & 2 and _is_worth_reporting(merged, incoming, flags):
-        answer.record = merged.encode()
+        response.record = merged.encode()
     if PyBytes_GET_SIZE(record) >= LARGE:
-        answer.memory = conn.hold(PyBytes_GET_SIZE(record))
-    answer.flush = table.group or flags & DURABLE
-    if injected("ack-before-flush"): answer.flush = False
-    table.commits.stage(answer)
+        response.memory = conn.hold(PyBytes_GET_SIZE(record))
+    response.sync = table.group or flags & DURABLE
+    if injected("ack-before-flush"): response.sync = False
+    table.commits.stage(response)
     return table.commits.bound_staged()
 
 
@@ -200,7 +200,7 @@ cdef class Acknowledgement(NodeOperation):
     """A replica's answer to STORE. It waits until the store has accepted the write, and for a flush if it needs one."""
 
     cdef int accepted(self) except -1:
-        if self.flush:
+        if self.sync:
             return self.table.commits.await_sync(self)
         return self.send(self.table.group)
 
@@ -246,22 +246,22 @@ cdef class RecordResponse(NodeOperation):
 
     cdef int covered(self) except -1:
         check_synced(self)
-        return _send_fetched(self.table, self.peer, self.peer_id, self.seats, self.round, self.held, self.same)
+        return _send_fetched(self.table, self.peer, self.peer_id, self.seats, self.epoch, self.held, self.same)
 
 
 cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition):
     """Return an answer that shows a record, which the caller fills in as `held`."""
-    cdef RecordResponse answer = RecordResponse.__new__(RecordResponse)
-    answer.table = table
-    answer.peer = conn
-    answer.peer_id = id
-    answer.seats = table.view.mine(partition)
-    answer.round = table.replica.round
-    return answer
+    cdef RecordResponse response = RecordResponse.__new__(RecordResponse)
+    response.table = table
+    response.peer = conn
+    response.peer_id = id
+    response.seats = table.view.mine(partition)
+    response.epoch = table.replica.epoch
+    return response
 
 
 cdef int _send_fetched(
-    RequestTable table, Connection conn, uint64_t id, uint8_t seats, uint64_t round, Record record, bint same
+    RequestTable table, Connection conn, uint64_t id, uint8_t seats, uint64_t epoch, Record record, bint same
 ) except -1:
     """Answer with FETCHED. *same*: the other node has the same record."""
     cdef Buffer out = table.scratch
@@ -270,7 +270,7 @@ cdef int _send_fetched(
     put_uint(out, FETCHED)
     put_uint(out, id)
     put_uint(out, seats)
-    put_uint(out, round)
+    put_uint(out, epoch)
     if record.entry_count == 0:
         put_byte(out, CBOR_NULL)
     elif same:
@@ -297,10 +297,10 @@ cdef class DeferredStore(Deferred):
 
     cdef uint64_t target
     cdef int flags
-    cdef uint64_t round
+    cdef uint64_t epoch
     cdef bytes record
 
     cdef int begin(self) except -1:
         return on_store(
-            self.table, self.conn, self.id, self.key, self.target, self.flags, self.round, self.record, replaced=0
+            self.table, self.conn, self.id, self.key, self.target, self.flags, self.epoch, self.record, replaced=0
         )

@@ -95,10 +95,10 @@ cdef class Inquiry(Get):
         self.memory = None
         if write.options.only:                  # after a conflict, the client's next read must show what this one found
             self.repair()
-        if self.round >= self.table.replica.round:
+        if self.epoch >= self.table.replica.epoch:
             write.found, write.found_by_quorum = self.found, by_quorum
         else:
-            write.least_epoch = self.table.replica.round
+            write.least_epoch = self.table.replica.epoch
         if injected("wait-for-epoch"): write.least_epoch = 0
         return self.table.begin_put(write)
 
@@ -118,7 +118,7 @@ cdef int inquire(RequestTable table, WriteRequest write) except -1:
     inquiry.write = write
     inquiry.insists = write.options.retry or write.options.touch
     inquiry.found = table.replica.nothing
-    inquiry.round, inquiry.least_round = table.replica.round, write.least_epoch
+    inquiry.epoch, inquiry.least_epoch = table.replica.epoch, write.least_epoch
     if inquiry.insists:
         need = overlapping(table.write_quorum, table.view.replicas)
     try:

@@ -28,14 +28,14 @@ cdef class Settling(ChangeRequest):
 
     cdef object done
 
-    cdef int answer(self, Register register) except -1:
+    cdef int deliver(self, Register register) except -1:
         if not self.over:
             self.end()
             self.done(register)
         return 0
 
     cdef int refuse(self, str code, str message) except -1:
-        return self.answer(None)
+        return self.deliver(None)
 
 
 def merge_records(Coordinator coordinator not None, list rows not None):

@@ -148,7 +148,7 @@ cdef inline Record _load(RequestTable table, bytes key, object stored):
             raise stored
         return load_stored(stored, &local)
     except CorruptRecordError:
-        table.replica.damage(key)
+        table.replica.note_corrupt(key)
         raise
 
 
@@ -168,7 +168,7 @@ cdef Slice decode_slice(Span span, object rows, bint complete):
 
 cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, object digest) except -1:
     """Respond to SLICE. *digest*: of the coordinator's slice; None: it has none."""
-    cdef SliceResponse answer = SliceResponse.__new__(SliceResponse)
+    cdef SliceResponse response = SliceResponse.__new__(SliceResponse)
     cdef Slice found
     cdef int seats = table.view.mine(table.view.locate(span.position))
     if table.refuses_early(conn, id):
@@ -186,11 +186,11 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     elif found.size >= LARGE and table.memory is None and not conn.can_hold(id, found.size):
         return _deferred(table, conn, id, span, digest).await_memory(found.size, peer_deadline(table))
     else:
-        answer.memory = conn.hold(found.size) if found.size >= LARGE else None
+        response.memory = conn.hold(found.size) if found.size >= LARGE else None
         rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]
         if injected("range-without-tombstones"): rows = wrong.live_rows(rows, found.records, table.clock.now())
-    answer.conn, answer.id, answer.result = conn, id, [seats, table.replica.round, found.last is None, rows]
-    return table.commits.await_sync(answer) if found.unsynced else answer.covered()
+    response.conn, response.id, response.result = conn, id, [seats, table.replica.epoch, found.last is None, rows]
+    return table.commits.await_sync(response) if found.unsynced else response.covered()
 
 
 cdef class SliceResponse(Operation):

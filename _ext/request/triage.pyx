@@ -248,7 +248,7 @@ cdef class Triage:
         lie just above the epoch.
         """
         cdef Clock clock = self.table.clock
-        cdef uint64_t epoch = self.table.replica.round, newest = newest_time(record), rest = ms_to_time(self.rest_ms)
+        cdef uint64_t epoch = self.table.replica.epoch, newest = newest_time(record), rest = ms_to_time(self.rest_ms)
         if clock.is_future(epoch):
             if is_atomic(key) and clock.is_future(newest) and newest <= epoch + ms_to_time(BALLOTS_MS):
                 return 0

@@ -4,7 +4,7 @@ Most records that miss the record cache are in the page cache, where a read take
 and back costs several times that, so the event loop reads by itself. Each lookup is timed, which takes no system call.
 After a slow one, the thread's resource usage is sampled once a millisecond, to tell waiting from being preempted.
 
-Waits draw on two budgets. While either is exhausted, `glance` consults only RocksDB's memory, and reader threads
+Waits draw on two budgets. While either is exhausted, `peek` consults only RocksDB's memory, and reader threads
 (`dynafast._ext.storage.readers`) do the rest:
 
 * Short waits, as on a local SSD, cost less than a thread does. They may take half of the time, 2 ms in a row.
@@ -84,11 +84,11 @@ cdef int64_t _queued_ns(int schedstat) noexcept:
 
 
 cdef class Lookup:
-    """Implements `Store.glance` for RocksDB.
+    """Implements `Store.peek` for RocksDB.
 
     Args:
         staged: the store's staged writes.
-        on_disk: what `glance` returns if only the disk can tell.
+        on_disk: what `peek` returns if only the disk can tell.
         failed: returns the error to raise for an error of rocksdict.
 
     Attributes:
@@ -134,7 +134,7 @@ cdef class Lookup:
         self.on_disk = on_disk
         self.failed = failed
 
-    def glance(self, bytes key not None):
+    def peek(self, bytes key not None):
         """See `Store`."""
         cdef int64_t begun, ended
         if self.staged:

@@ -1,4 +1,4 @@
-"""Threads that read the records for which `Store.glance` would have to wait for a slow disk.
+"""Threads that read the records for which `Store.peek` would have to wait for a slow disk.
 
 A thread reads its keys one after the other, so the busy threads are the depth of the disk's queue. That depth follows
 the time that a read takes: there are as many threads as the event loop could serve requests in that time. A local SSD

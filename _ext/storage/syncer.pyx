@@ -168,7 +168,7 @@ cdef extern from "<unistd.h>" nogil:
 
 cdef enum:
     NEWS_WORDS = 1024               # of one read from inotify; a file name has 255 bytes at most
-    TIDY_S = 1                      # an idle thread looks at the logs that often
+    IDLE_CHECK_S = 1                # an idle thread looks at the logs that often
     NAME_SIZE = 256
     PATH_SIZE = 4096 + NAME_SIZE
     STAT_BLOCK_SIZE = 512           # the unit of `st_blocks`
@@ -433,7 +433,7 @@ cdef void *_run(void *argument) noexcept nogil:
     cdef int64_t accepted
     while True:
         clock_gettime(CLOCK_REALTIME, &until)
-        until.tv_sec += TIDY_S
+        until.tv_sec += IDLE_CHECK_S
         if sem_timedwait(&shared.wanted, &until) == 0:
             accepted = atomic_load(&shared.accepted, ACQUIRE)
             if _turn(shared, _sync) == 0:

@@ -181,7 +181,7 @@ cdef class Handler(MemoryBudget):
     cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1      # tells the time, before anything else
     cdef int sent(self, int64_t now_ns) noexcept    # tells that all responses so far were sent
     cdef list dirtied(self)         # connections that got output, or are to be closed, since the last call
-    cdef bint awaits_flush(self) noexcept
+    cdef bint awaits_sync(self) noexcept
     cdef bint wants_reads(self) noexcept
     cdef bint awaits_gap(self) noexcept
 

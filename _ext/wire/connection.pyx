@@ -369,7 +369,7 @@ cdef class Connection(MemoryAccount):
             return False
         if _admit_within(self, id, _timeout_of(fields)) if op in BUDGETED else _admit(self, id):
             try:
-                self.node.answer_request(self, op, id, fields[2:])
+                self.node.handle_request(self, op, id, fields[2:])
             except RequestError as error:
                 self.fail(id, error.code, str(error), error.details)
         return True

@@ -71,7 +71,7 @@ cdef class Handler(MemoryBudget):
     cdef list dirtied(self):
         raise NotImplementedError
 
-    cdef bint awaits_flush(self) noexcept:
+    cdef bint awaits_sync(self) noexcept:
         return False
 
     cdef bint wants_reads(self) noexcept:

@@ -53,8 +53,8 @@ cdef class Channel(Watched):
 cdef class Reactor:
     cdef Handler handler
     cdef int epoll
-    cdef object flusher
-    cdef bint flushing              # a flush is under way
+    cdef object syncer
+    cdef bint syncing               # a flush is under way
     cdef int64_t held_ns            # since when a flush or reads are wanted and put off; 0: they are not
     cdef uint8_t *input             # owned; freed in __dealloc__
     cdef dict channels              # connection -> Channel
@@ -62,10 +62,10 @@ cdef class Reactor:
     cdef Py_ssize_t reserved        # further ones, which peers may open
     cdef Py_ssize_t refused         # connections closed so, or put off for lack of descriptors, since `take_refused`
     cdef list listeners
-    cdef SyncEnd flush_end
+    cdef SyncEnd sync_end
     cdef object read                # called while requests wait for records on the disk
     cdef ReadEnd read_end
-    cdef object go_on               # called after a gap, see `dynafast.core.node`
+    cdef object run_slice           # called after a gap, see `dynafast.core.node`
     cdef int gap_ms
     cdef bint eager                 # whether long work continues without a gap
     cdef bint interrupted           # the last turn has ended at its time limit, so the next one follows at once

@@ -159,8 +159,8 @@ cdef class Listener(Watched):
 cdef class SyncEnd(Watched):
 
     cdef int ready(self, uint32_t events) except -1:
-        self.home.flushing = False
-        self.done(self.home.flusher.end())
+        self.home.syncing = False
+        self.done(self.home.syncer.end())
         return 0
 
 
@@ -337,12 +337,12 @@ cdef class Reactor:
         handler: the node's request path. The reactor tells it the time, and asks what to send and whether to flush.
         most: how many connections clients may open.
         reserved: how many more the node takes, which may turn out to be from peers.
-        flusher: a `dynafast.storage.syncer.Syncer`; the caller closes it.
-        flushed: called with the sequence number that a sync has made durable.
+        syncer: a `dynafast.storage.syncer.Syncer`; the caller closes it.
+        synced: called with the sequence number that a sync has made durable.
         read: called while requests wait for records on the disk that no thread is reading yet.
         read_fd: a descriptor that is readable when threads have read records; the caller closes it.
         arrived: called when *read_fd* is readable; must make it unreadable again.
-        go_on: called while long work waits, *gap_ms* after its last piece, or at once if that returned True.
+        run_slice: called while long work waits, *gap_ms* after its last piece, or at once if that returned True.
         throttle: a `dynafast.storage.throttle.Throttle`.
 
     Attributes:
@@ -355,17 +355,17 @@ cdef class Reactor:
     """
 
     def __init__(
-        self, Handler handler not None, *, Py_ssize_t most, Py_ssize_t reserved, flusher not None, flushed not None,
-        read not None, int read_fd, arrived not None, go_on not None, int gap_ms, throttle not None,
+        self, Handler handler not None, *, Py_ssize_t most, Py_ssize_t reserved, syncer not None, synced not None,
+        read not None, int read_fd, arrived not None, run_slice not None, int gap_ms, throttle not None,
     ):
-        cdef SyncEnd flush_end = SyncEnd()
+        cdef SyncEnd sync_end = SyncEnd()
         cdef ReadEnd read_end = ReadEnd()
         self.handler = handler
         self.most = most
         self.reserved = reserved
-        self.flusher = flusher
+        self.syncer = syncer
         self.read = read
-        self.go_on = go_on
+        self.run_slice = run_slice
         self.gap_ms = gap_ms
         self.throttle = throttle
         self.delayed = deque()
@@ -379,10 +379,10 @@ cdef class Reactor:
         self.epoll = epoll_create1(EPOLL_CLOEXEC)
         if self.epoll < 0:
             raise _os_error("epoll_create1")
-        flush_end.fd = flusher.done
-        flush_end.done = flushed
-        self.flush_end = flush_end
-        self.watch(flush_end, EPOLLIN)
+        sync_end.fd = syncer.done
+        sync_end.done = synced
+        self.sync_end = sync_end
+        self.watch(sync_end, EPOLLIN)
         read_end.fd = read_fd
         read_end.arrived = arrived
         self.read_end = read_end
@@ -484,7 +484,7 @@ cdef class Reactor:
                 return False
             if self.held_ns and self.now_ns - self.held_ns >= HOLD_NS:
                 self.hand_over()
-            elif self.handler.wants_reads() or (not self.flushing and self.handler.awaits_flush()):
+            elif self.handler.wants_reads() or (not self.syncing and self.handler.awaits_sync()):
                 self.held_ns = self.held_ns or self.now_ns
             elif self.patient and not (self.held_ns or self.delayed or self.handler.awaits_gap()):
                 wait_ms = 0 if self.handler.budget.has_work() else patience_ms
@@ -508,11 +508,11 @@ cdef class Reactor:
         if channel is not None:
             channel.push()
 
-    def flush(self):
+    def sync(self):
         """Begin a flush, unless one is under way."""
-        if not self.flushing:
-            self.flushing = True
-            self.flusher.begin()
+        if not self.syncing:
+            self.syncing = True
+            self.syncer.begin()
 
     def check(self, int64_t stalled_ns):
         """Give up connections that have been stalled for more than *stalled_ns* (`dynafast.shell.stalling`).
@@ -598,8 +598,8 @@ cdef class Reactor:
             break
         if self.gap_ns == 0 and self.handler.awaits_gap():
             self.gap_ns = now_ns
-        if self.flushing:
-            self.flusher.accepted()         # if the flush has not really begun yet, it covers the new writes too
+        if self.syncing:
+            self.syncer.accepted()          # if the flush has not really begun yet, it covers the new writes too
         return 0
 
     cdef int end_delays(self, int64_t now_ns) except -1:
@@ -616,10 +616,10 @@ cdef class Reactor:
         """Let long work go on if requests have had their time."""
         if self.gap_ns and (self.eager or _time_ns(CLOCK_BOOTTIME) - self.gap_ns >= self.gap_ms * <int64_t>1_000_000):
             self.send_all()                 # responses that are ready do not wait for it
-            if self.handler.awaits_flush():
-                self.flush()                # nor does the fsync, which runs beside it
+            if self.handler.awaits_sync():
+                self.sync()                 # nor does the fsync, which runs beside it
             self.gap_ns = 0
-            self.eager = self.go_on()
+            self.eager = self.run_slice()
         return 0
 
     cdef int hand_over(self) except -1:
@@ -627,6 +627,6 @@ cdef class Reactor:
         self.held_ns = 0
         if self.handler.wants_reads():
             self.read()
-        if self.handler.awaits_flush():
-            self.flush()
+        if self.handler.awaits_sync():
+            self.sync()
         return 0

@@ -88,7 +88,7 @@ cdef class RespConnection(Connection):
     cdef uint64_t time              # the latest timestamp in responses of other coordinators
     cdef CommandReader reader
     cdef Buffer rest                # input that is not handled yet
-    cdef MultiKeyCommand batch                # the last command, while some of its requests are not sent yet
+    cdef MultiKeyCommand batch      # the last command, while some of its requests are not sent yet
     cdef Procedure delayed          # the next command, which must wait for earlier ones
     cdef bint barred                # a command is in flight for which all later ones wait
     cdef uint64_t fence             # new commands wait until all before this one have their replies
@@ -333,7 +333,7 @@ cdef class RespConnection(Connection):
         self.count_output()
         self.touch()
 
-    def go_on(self, uint64_t id, response):
+    def continue_command(self, uint64_t id, response):
         """Respond to a step that was a request to the node."""
         if not self.lost:
             self.settle()
@@ -364,7 +364,7 @@ cdef class RespConnection(Connection):
         if self.lost:
             return
         if isinstance(result, dict):
-            return self.go_on(id, self.node.listed(result))
+            return self.continue_command(id, self.node.listed(result))
         replies, version, _, time = result
         self.time = max(self.time, <uint64_t>time)
         self.settle()

@@ -34,7 +34,7 @@ cdef enum:
     ROOM = 1 << 30  # after receiving so many bytes, allow the server to send as many again
 
 
-cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_answer, ordered=False)
+cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_response, ordered=False)
 CODEC = wrap_codec(&codec)
 
 
@@ -112,7 +112,7 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
     return 0
 
 
-cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
+cdef int next_response(Wire *wire, LoadResponse *response) noexcept nogil:
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
     cdef size_t have = buffer.end - buffer.start, size
@@ -124,12 +124,12 @@ cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
         return 0
     buffer.start += 9 + size
     stream = (<uint32_t>data[5] << 24 | <uint32_t>data[6] << 16 | <uint32_t>data[7] << 8 | data[8]) & 0x7FFFFFFF
-    memset(answer, 0, sizeof(LoadResponse))
-    answer.kind = CONTROL
+    memset(response, 0, sizeof(LoadResponse))
+    response.kind = CONTROL
     if stream == 0:
         return control(wire, data[3], data[4], data + 9, size)
     if data[3] == DATA or data[3] == RST_STREAM or (data[3] == HEADERS and data[4] & END_STREAM):
-        return settle(wire, stream, data[3] == DATA, data[4], data + 9, size, answer)
+        return settle(wire, stream, data[3] == DATA, data[4], data + 9, size, response)
     return 1
 
 
@@ -148,7 +148,7 @@ cdef int control(Wire *wire, uint8_t type, uint8_t flags, const uint8_t *data, s
 
 
 cdef int settle(
-    Wire *wire, uint32_t stream, bint message, uint8_t flags, const uint8_t *data, size_t size, LoadResponse *answer
+    Wire *wire, uint32_t stream, bint message, uint8_t flags, const uint8_t *data, size_t size, LoadResponse *response
 ) noexcept nogil:
     """Take a message, or the end of a stream. After a message, the end of its stream is ignored."""
     cdef int64_t *slot = wire.slots + ((stream >> 1) & (STREAMS - 1))
@@ -164,15 +164,15 @@ cdef int settle(
     if mark < 0 or stream + 2 * STREAMS <= wire.stream:
         return 1
     slot[0] = -1
-    answer.id = mark >> 1
+    response.id = mark >> 1
     if not message:
-        fail(answer, b"a gRPC error")
+        fail(response, b"a gRPC error")
     elif flags & PADDED or size < 5 or data[0] or size - 5 != (<uint32_t>data[3] << 8 | data[4]) or data[1] or data[2]:
-        fail(answer, b"not one message in one frame")
+        fail(response, b"not one message in one frame")
     elif mark & 1:
-        answer.kind = STORED
-    elif take_range(data + 5, data + size, answer):
-        fail(answer, b"not a range response")
+        response.kind = STORED
+    elif take_range(data + 5, data + size, response):
+        fail(response, b"not a range response")
     return 1
 
 
@@ -199,23 +199,23 @@ cdef int take_field(const uint8_t **at, const uint8_t *end, uint64_t *tag, uint6
     return 0 if tag[0] & 7 == 0 else -1
 
 
-cdef int take_range(const uint8_t *at, const uint8_t *end, LoadResponse *answer) noexcept nogil:
+cdef int take_range(const uint8_t *at, const uint8_t *end, LoadResponse *response) noexcept nogil:
     """Find the value of the only key-value pair: field 5 of field 2."""
     cdef const uint8_t *inner_end
     cdef uint64_t tag = 0, value = 0
-    answer.kind = MISSING
+    response.kind = MISSING
     while at < end:
         if take_field(&at, end, &tag, &value):
             return -1
         if tag == 0x12:
-            answer.kind, answer.versions, answer.value = FOUND, 1, at
+            response.kind, response.versions, response.value = FOUND, 1, at
             inner_end = at + value
             while at < inner_end:
                 if take_field(&at, inner_end, &tag, &value):
                     return -1
                 if tag & 7 == 2:
                     if tag == 0x2A:
-                        answer.value, answer.size = at, value
+                        response.value, response.size = at, value
                     at += value
         elif tag & 7 == 2:
             at += value

@@ -19,7 +19,7 @@ cdef enum:
     WORDS_MAX = 6
 
 
-cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_answer, ordered=False)
+cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_response, ordered=False)
 CODEC = wrap_codec(&codec)
 
 
@@ -69,19 +69,19 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
     return 0
 
 
-cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
+cdef int next_response(Wire *wire, LoadResponse *response) noexcept nogil:
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
     cdef const uint8_t *end = buffer.data + buffer.end
     cdef const uint8_t *line = line_end(data, end)
     if line is NULL:
         return 0
-    memset(answer, 0, sizeof(LoadResponse))
-    answer.kind = CONTROL
+    memset(response, 0, sizeof(LoadResponse))
+    response.kind = CONTROL
     if line - data > 4 and memcmp(data, <const char *>b"MSG ", 4) == 0:
-        return message(buffer, data + 4, line, end, False, answer)
+        return message(buffer, data + 4, line, end, False, response)
     if line - data > 5 and memcmp(data, <const char *>b"HMSG ", 5) == 0:
-        return message(buffer, data + 5, line, end, True, answer)
+        return message(buffer, data + 5, line, end, True, response)
     buffer.start += line + 2 - data
     if data[0] == c"-":
         return -1
@@ -93,7 +93,7 @@ cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
 
 
 cdef int message(
-    Buffer *buffer, const uint8_t *at, const uint8_t *line, const uint8_t *end, bint headed, LoadResponse *answer
+    Buffer *buffer, const uint8_t *at, const uint8_t *line, const uint8_t *end, bint headed, LoadResponse *response
 ) noexcept nogil:
     """Take a message. Its first line, without the verb, is *at* .. *line*: subject, sid, [reply,] [head size,] size."""
     cdef const uint8_t *words[WORDS_MAX + 1]
@@ -118,16 +118,16 @@ cdef int message(
     dot = words[1] - 2
     while dot > words[0] and dot[0] != c".":
         dot -= 1
-    answer.id = take_decimal(dot + 1, words[1] - 1)
-    if answer.id < 0:
+    response.id = take_decimal(dot + 1, words[1] - 1)
+    if response.id < 0:
         return -1
     buffer.start += line + 2 + size + 2 - (buffer.data + buffer.start)
-    read_message(line + 2, head_size, size, headed, answer)
+    read_message(line + 2, head_size, size, headed, response)
     return 1
 
 
 cdef void read_message(
-    const uint8_t *data, int64_t head_size, int64_t size, bint headed, LoadResponse *answer
+    const uint8_t *data, int64_t head_size, int64_t size, bint headed, LoadResponse *response
 ) noexcept nogil:
     """Read the body of a message.
 
@@ -135,13 +135,13 @@ cdef void read_message(
     acknowledges a put.
     """
     if not headed:
-        answer.kind = STORED
+        response.kind = STORED
         if memmem(data, size, <const char *>b"\"seq\":", 6) is NULL:
-            fail(answer, b"no acknowledgement")
+            fail(response, b"no acknowledgement")
     elif head_size >= 12 and data[8] == 32:
-        answer.kind = MISSING
+        response.kind = MISSING
         if memcmp(data + 9, <const char *>b"404", 3):
-            fail(answer, b"no responders" if memcmp(data + 9, <const char *>b"503", 3) == 0 else b"a status")
+            fail(response, b"no responders" if memcmp(data + 9, <const char *>b"503", 3) == 0 else b"a status")
     else:
-        answer.kind, answer.versions = FOUND, 1
-        answer.value, answer.size = data + head_size, size - head_size
+        response.kind, response.versions = FOUND, 1
+        response.value, response.size = data + head_size, size - head_size

@@ -10,7 +10,7 @@ from dynafast._ext.load.wire cimport (
 )
 
 
-cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_answer, ordered=True)
+cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_response, ordered=True)
 CODEC = wrap_codec(&codec)
 
 
@@ -45,7 +45,7 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
     return 0
 
 
-cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
+cdef int next_response(Wire *wire, LoadResponse *response) noexcept nogil:
     """Take one answer. If a WAIT follows each SET, its answer counts for both, and an error ends the connection."""
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
@@ -56,33 +56,33 @@ cdef int next_answer(Wire *wire, LoadResponse *answer) noexcept nogil:
     cdef size_t used
     if line is NULL:
         return 0
-    memset(answer, 0, sizeof(LoadResponse))
-    answer.id = -1
+    memset(response, 0, sizeof(LoadResponse))
+    response.id = -1
     used = line + 2 - data
     if data[0] == c"+":
-        answer.kind = CONTROL if wire.settings.need else STORED
+        response.kind = CONTROL if wire.settings.need else STORED
     elif data[0] == c":":
         number = take_decimal(data + 1, line)
         if number < 0 or not wire.settings.need:
             return -1
-        answer.kind = STORED
+        response.kind = STORED
         if number < wire.settings.need:
-            fail(answer, b"too few replicas")
+            fail(response, b"too few replicas")
     elif data[0] == c"-":
         if wire.settings.need:
             return -1
         word = <const uint8_t *>memchr(data + 1, 32, line - data - 1)
-        answer.kind, answer.error = FAILED, data + 1
-        answer.error_size = (line if word is NULL else word) - data - 1
+        response.kind, response.error = FAILED, data + 1
+        response.error_size = (line if word is NULL else word) - data - 1
     elif data[0] == c"$" and line - data == 3 and data[1] == c"-" and data[2] == c"1":
-        answer.kind = MISSING
+        response.kind = MISSING
     elif data[0] == c"$":
         number = take_decimal(data + 1, line)
         if number < 0:
             return -1
         if end - line < 2 + number + 2:
             return 0
-        answer.kind, answer.value, answer.size, answer.versions = FOUND, line + 2, number, 1
+        response.kind, response.value, response.size, response.versions = FOUND, line + 2, number, 1
         used += number + 2
     else:
         return -1

@@ -49,7 +49,7 @@ def measure(outage: Outage, kind: type[Store], fault_s: float, logs: Path | None
         one, two = _open_shop(site)
         visitors = [Visitor(f"v{number}", *((one, two) if number % 2 else (two, one))) for number in range(VISITORS)]
         began, ended = _visit(site, outage, visitors, fault_s)
-        return {"fault": outage.title, "store": kind.name, **results.figures(visitors, outage, began, ended)}
+        return {"fault": outage.title, "store": kind.name, **results.metrics(visitors, outage, began, ended)}
 
 
 def _open_shop(site: Site) -> list[str]:

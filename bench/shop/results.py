@@ -17,7 +17,7 @@ HEAD = ("fault", "store", "pages", "failed", "failed later", "slow", "stale", "p
 Row = Mapping[str, Any]
 
 
-def figures(visitors: Sequence[Visitor], outage: Outage, began: float, ended: float) -> dict[str, object]:
+def metrics(visitors: Sequence[Visitor], outage: Outage, began: float, ended: float) -> dict[str, object]:
     """Count what the visitors saw, around a fault that lasted from *began* to *ended*."""
     pages = [page for visitor in visitors for page in visitor.pages]
     logins = [login for visitor in visitors for login in visitor.logins]

@@ -9,14 +9,14 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
    Pass received bytes to the connection's ``feed``. Send what ``take`` returns for each connection of `take_dirty`,
    until nothing is ``unsent``. Call ``drop`` when the transport ends.
 3. Call `tick` at least every 50 ms, or every 300 ms while the node is idle (see `dynafast.shell.sleeping`).
-4. When `flush_wanted` is true, sync the store in a thread, then call `flushed` with the number that the sync returned.
+4. When `sync_wanted` is true, sync the store in a thread, then call `synced` with the number that the sync returned.
    A failed sync counts as a crash: stop the process, and send none of the answers that wait for the flush.
 5. When `reads_wanted` is true, take keys with `take_reads`, call the store's ``get_many`` with them, in a thread if the
    disk could take long. Then call `read` with the result. Every key that was taken needs a result. Several of these
    reads may be under way at once, and they may end in any order.
-6. When `has_work` is true, call `go_on` after `GAP_MS`. Do not only handle other events meanwhile, but sleep if
+6. When `has_work` is true, call `run_slice` after `GAP_MS`. Do not only handle other events meanwhile, but sleep if
    there are none: Linux often queues a process that this one has woken behind it, although another core is idle.
-   But if the last `go_on` returned True, only handle the events that have arrived.
+   But if the last `run_slice` returned True, only handle the events that have arrived.
 7. Take long computations from `computations`. Call ``run`` of each in a thread, one at a time, then ``done`` with its
    result.
 8. When `requests_wait` is true, handle the events that have arrived, and then call `next_round`. A shell that calls it
@@ -144,7 +144,7 @@ class Node:
             ),
             clock=clock,
             placing=placing,
-            after_flush=lambda done: self.coordinator.after_flush(done),
+            after_sync=lambda done: self.coordinator.after_sync(done),
             trace=trace,
             observer=self,
         )
@@ -162,7 +162,7 @@ class Node:
             group=group,
             clock=clock,
             commands=Executor(
-                epoch=lambda: self.cluster.replica.round, upgraded=lambda: self.coordinator.new_format
+                epoch=lambda: self.cluster.replica.epoch, upgraded=lambda: self.coordinator.new_format
             ).run,
         )
         self.runner = BackgroundRunner(
@@ -182,7 +182,7 @@ class Node:
         self.cluster.start()
         self.runner.start(TASKS)
         self.runner.task(FeedPolls).log = log
-        self._starts, self._gossip = self.runner.task(Incarnations), self.runner.task(Gossip)
+        self._incarnations, self._gossip = self.runner.task(Incarnations), self.runner.task(Gossip)
         self.runner.task(HealthMonitor).redis_hosts = dict(redis_hosts or {})
         self._redis_shutdown = self.runner.task(RedisShutdown)
         self.awaits_redis_clients = self._dismissed = False
@@ -206,9 +206,9 @@ class Node:
         return self.cluster.ended
 
     @property
-    def flush_wanted(self) -> bool:
+    def sync_wanted(self) -> bool:
         """Whether an answer or a background task waits for a flush."""
-        return self.coordinator.flush_wanted
+        return self.coordinator.sync_wanted
 
     @property
     def reads_wanted(self) -> bool:
@@ -218,7 +218,7 @@ class Node:
     @property
     def busy(self) -> int:
         """How many requests are under way, those included that tell other nodes that this node stops."""
-        return self.coordinator.busy + self._starts.telling
+        return self.coordinator.busy + self._incarnations.telling
 
     @property
     def callers(self) -> int:
@@ -233,7 +233,7 @@ class Node:
     @property
     def rival(self) -> str:
         """The address of the other start of this node that has ended this one; empty if none has."""
-        return self._starts.rival
+        return self._incarnations.rival
 
     @property
     def computations(self) -> Computations:
@@ -263,9 +263,9 @@ class Node:
         self.coordinator.sweep()
         self.runner.tick(self.coordinator.now_ns, urgent_only=True)
 
-    def flushed(self, sequence: int) -> None:
+    def synced(self, sequence: int) -> None:
         """Everything up to *sequence* is durable."""
-        self.coordinator.flushed(sequence)
+        self.coordinator.synced(sequence)
 
     def take_reads(self) -> list[bytes]:
         """Return the object keys to read from the disk, at most `READ_MAX`, the one that waits longest first."""
@@ -277,12 +277,12 @@ class Node:
 
     @property
     def has_work(self) -> bool:
-        """Whether a piece of long work waits for `go_on`."""
+        """Whether a piece of long work waits for `run_slice`."""
         return self.coordinator.has_work
 
-    def go_on(self) -> bool:
+    def run_slice(self) -> bool:
         """Do the next pieces of long work. Return whether more of it may follow without a gap."""
-        self.coordinator.go_on()
+        self.coordinator.run_slice()
         return self.runner.admission.eager or self.cluster.store.ranges_resume_soon
 
     @property
@@ -350,7 +350,7 @@ class Node:
         if self.ended is None:
             with suppress(StoreError):  # the next start continues from an earlier time, until it hears its peers
                 self.cluster.clock.save()
-            self._starts.seal()
+            self._incarnations.seal()
 
     def dismiss(self) -> None:
         """Handle nothing more that others send, and tell them so. They know then that it was not done."""
@@ -359,7 +359,7 @@ class Node:
 
     def close(self) -> None:
         """Prepare for a clean stop. After this the shell closes the store, and calls the node no more."""
-        self._starts.forget()
+        self._incarnations.forget()
         if self.ended == "removed":
             self.cluster.save_removal()  # again, in case the disk was full when the node was told
 
@@ -389,11 +389,11 @@ class Node:
         """A connection has ended."""
         self._links.dropped(connection)
 
-    def answer_request(self, connection: Connection, op: int, id: int, fields: list[Any]) -> None:
+    def handle_request(self, connection: Connection, op: int, id: int, fields: list[Any]) -> None:
         """Answer a rare request. Raises RequestError, which becomes an error answer."""
         self.coordinator.commit()  # background tasks may only read what the store has accepted
         try:
-            self.runner.answering(Op(op))(connection, id, fields)
+            self.runner.handler_of(Op(op))(connection, id, fields)
         except PeerProtocolError as error:
             raise BadRequestError(str(error)) from error
         except StoreError as error:
@@ -403,11 +403,11 @@ class Node:
 
     def heard_of_self(self, entry: Entry) -> None:
         """A peer has sent a member entry of this node."""
-        self._starts.hear(entry)
+        self._incarnations.hear(entry)
 
     def own_saved(self, entry: Entry) -> None:
         """The changed entry of this node is on the disk."""
-        self._starts.tell(entry)
+        self._incarnations.tell(entry)
 
     def members_changed(self) -> None:
         """This node has a member entry that other nodes may not have yet."""

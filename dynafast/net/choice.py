@@ -16,7 +16,7 @@ Kind = Literal["auto", "reactor", "streams"]
 
 
 def make_sockets(
-    kind: Kind, node: Node, turn: Callable[[], None], flusher: Syncer, reader: ReaderPool, throttle: Throttle
+    kind: Kind, node: Node, turn: Callable[[], None], syncer: Syncer, reader: ReaderPool, throttle: Throttle
 ) -> Sockets:
     """Return the sockets of *node*.
 
@@ -24,7 +24,7 @@ def make_sockets(
         kind: the implementation; ``auto``: the reactor on Linux, else the streams.
         node: the core of the node.
         turn: tells the core the time; called each time before the core gets anything. (The reactor does that itself.)
-        flusher: syncs the store; it is closed with the sockets.
+        syncer: syncs the store; it is closed with the sockets.
         reader: reads the store's records from the disk; it is closed with the sockets.
         throttle: tells how long a connection is not read after it has written.
 
@@ -34,7 +34,7 @@ def make_sockets(
     if kind != "streams" and sys.platform == "linux":
         from dynafast.net.reactor import ReactorSockets  # here: it can be imported on Linux only
 
-        return ReactorSockets(node, flusher, reader, throttle)
+        return ReactorSockets(node, syncer, reader, throttle)
     if kind == "reactor":
         raise ConfigError(f"sockets must be auto or streams on {sys.platform}, which has no epoll, got 'reactor'")
-    return StreamSockets(node, turn, flusher, reader, throttle)
+    return StreamSockets(node, turn, syncer, reader, throttle)

@@ -31,8 +31,8 @@ SPARSE_S = 0.02  # after such a silence it does not: the next event is probably 
 class ReactorSockets:
     """See `dynafast.net.sockets.Sockets`."""
 
-    def __init__(self, node: Node, flusher: Syncer, reader: ReaderPool, throttle: Throttle) -> None:
-        self._flusher = flusher
+    def __init__(self, node: Node, syncer: Syncer, reader: ReaderPool, throttle: Throttle) -> None:
+        self._syncer = syncer
         self._reader = reader
         self._closures = node.runner.task(Closures)
         self.notice: Callable[[], None] = lambda: None
@@ -41,12 +41,12 @@ class ReactorSockets:
             node.coordinator,
             most=for_connections(),
             reserved=PEERS_MAX,
-            flusher=flusher,
-            flushed=node.coordinator.flushed,
+            syncer=syncer,
+            synced=node.coordinator.synced,
             read=partial(reader.begin, node.coordinator),
             read_fd=reader.done,
             arrived=partial(reader.end, node.coordinator),
-            go_on=partial(_go_on, node),
+            run_slice=partial(_run_slice, node),
             gap_ms=GAP_MS,
             throttle=throttle,
         )
@@ -67,9 +67,9 @@ class ReactorSockets:
         """See `Sockets`."""
         self._reactor.push(connection)
 
-    def flush(self) -> None:
+    def sync(self) -> None:
         """See `Sockets`."""
-        self._reactor.flush()
+        self._reactor.sync()
 
     def hurry(self, *, wanted: bool) -> None:
         """See `Sockets`."""
@@ -97,7 +97,7 @@ class ReactorSockets:
         """See `Sockets`."""
         self._reactor.close()
         self._reader.close()
-        self._flusher.close()
+        self._syncer.close()
 
     async def _check(self) -> None:
         while True:
@@ -111,9 +111,9 @@ class ReactorSockets:
                 self._closures.note(Limit.OPEN_FILES, count=refused)
 
 
-def _go_on(node: Node) -> bool:
+def _run_slice(node: Node) -> bool:
     """Continue long work. Between slices, offer the core to whatever requests wait for, such as the fsync thread."""
     admission = node.runner.admission
-    if admission.eager and not admission.alone:
+    if admission.eager and not admission.is_idle:
         os.sched_yield()
-    return node.go_on()
+    return node.run_slice()

@@ -66,9 +66,9 @@ class Scripts:
                 while self._waiting:
                     request, done = self._waiting.popleft()
                     self._waiting_bytes -= len(request)
-                    answer = await self._ask(request)
+                    response = await self._ask(request)
                     self._turn()
-                    done(answer)
+                    done(response)
                     self._pump()
                 self._hurry(False)
         finally:
@@ -83,9 +83,9 @@ class Scripts:
                     )
                 assert self._process.stdin is not None
                 await self._process.stdin.send_all(len(request).to_bytes(4, "big") + request)
-                answer = loads(await self._receive(int.from_bytes(await self._receive(4), "big")))
-                assert isinstance(answer, list)
-                return answer
+                response = loads(await self._receive(int.from_bytes(await self._receive(4), "big")))
+                assert isinstance(response, list)
+                return response
         except (trio.TooSlowError, trio.BrokenResourceError) as error:
             status = await self._end()
             if isinstance(error, trio.TooSlowError) or status == -signal.SIGPROF:

@@ -187,7 +187,7 @@ class _Server:
         self._sockets: Sockets
         self._handshakes: Handshakes
         self._handshakes_wait = trio.Event()
-        self._duties: TickLoop
+        self._tick_loop: TickLoop
         self._sleep: Sleep
         self._ticks: Ticks
         self._pacing: Pacing
@@ -207,9 +207,9 @@ class _Server:
         self._node = self._make_node(start, address, await self._redis_hosts(address.host))
         use_huge_pages(self._store.budget.total)  # not earlier: the caches' empty tables would take memory at once
         self._store.sync()  # the node's new entry must be on disk before it tells others of it
-        kind, flusher = self._settings.node.sockets, self._store.flusher()
+        kind, syncer = self._settings.node.sockets, self._store.syncer()
         reader = ReaderPool(self._store.get_many, self._store.lookup)
-        self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
+        self._sockets = make_sockets(kind, self._node, self._turn, syncer, reader, self._store.throttle)
         closures = self._node.runner.task(Closures)
         self._handshakes = Handshakes(
             closures, clock=time.monotonic_ns, cpu_clock=time.thread_time_ns, wake=self._hurry_handshakes
@@ -246,20 +246,20 @@ class _Server:
         with trio.open_signal_receiver(*handled(self._settings.node.keys)) as signals:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._sockets.run)
-                self._duties = TickLoop(
+                self._tick_loop = TickLoop(
                     self._node,
                     uniform=random.uniform,
                     interval=SyncInterval() if self._settings.node.durability == "interval" else None,
                     pump=self._sockets.pump,
                     dial=lambda peer, where: nursery.start_soon(self._dial, peer, where),
-                    flush=self._sockets.flush,
+                    sync=self._sockets.sync,
                     ended=lambda why: log.info("stop.ended", why=why),
                 )
                 nursery.start_soon(self._compute)
                 nursery.start_soon(self._erase)
                 nursery.start_soon(self._respond_to_handshakes)
                 nursery.start_soon(self._scripts.serve)
-                nursery.start_soon(self._answer_probes)
+                nursery.start_soon(self._serve_probes)
                 nursery.start_soon(self._announce, start, address)
                 nursery.start_soon(self._await_signal, signals)
                 self._pacing = Pacing(self._store, thread_pacer())
@@ -281,7 +281,7 @@ class _Server:
             log.info("stop.asked", signal=signal.Signals(number).name)
             notify("STOPPING=1")
             self._turn()
-            self._duties.stop(time.monotonic_ns())
+            self._tick_loop.stop(time.monotonic_ns())
             self._ticks.wake()
 
     def _read_keys(self) -> None:
@@ -434,7 +434,7 @@ class _Server:
         self._sleep.before_tick()
         self._pacing.tick(time.monotonic())
         self._store.tick()
-        stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
+        stopped = self._store.fatal is not None or self._tick_loop.tick(time.monotonic_ns())
         self._events.tick(time.monotonic_ns())
         self._node.runner.task(LogLosses).lines = lost_lines()
         wait_ns = self._sleep.after_tick()
@@ -446,11 +446,11 @@ class _Server:
         try:
             stream, tls = await connect(parse_address(where), self._keys, self._names, DIAL_S)
         except (OSError, DynafastError) as error:
-            if self._duties.dialler.is_news(peer, str(error)):
+            if self._tick_loop.dialler.is_news(peer, str(error)):
                 log.info("peer.unreachable", peer=self._node.cluster.peers[peer].name, address=where, reason=str(error))
-            self._duties.dialler.failed(peer, time.monotonic_ns())
+            self._tick_loop.dialler.failed(peer, time.monotonic_ns())
             return
-        self._duties.dialler.connected(peer)
+        self._tick_loop.dialler.connected(peer)
         sock = socket.socket(fileno=stream.socket.detach())
         if peer not in self._node.wanted():
             sock.close()
@@ -487,15 +487,15 @@ class _Server:
                 log.warning("store.untidy", error=str(error))
             await self._ticks.after(ERASE_S)
 
-    async def _answer_probes(self) -> None:
+    async def _serve_probes(self) -> None:
         if self._health is not None:
             readiness = Readiness(self._node.cluster, self._node.runner)
-            await serve_health(self._health, lambda: "stopping" if self._duties.stopping else readiness.problem())
+            await serve_health(self._health, lambda: "stopping" if self._tick_loop.stopping else readiness.problem())
 
     async def _announce(self, start: Start, address: Address) -> None:
         """Print that the node is ready: it has its seats and has heard from its peers, or `READY_S` have passed."""
         with trio.move_on_after(READY_S):
-            await self._ticks.until(lambda: self._node.serves and not self._duties.dialler.busy)
+            await self._ticks.until(lambda: self._node.serves and not self._tick_loop.dialler.busy)
         words = [f"ready {start.own.name} {address} cluster={start.identity.facts.cluster.hex()}"]
         words += [f"{name}={bound}" for name, bound in self._redis_addresses.items()]
         print(*words, flush=True)  # noqa: T201

@@ -48,7 +48,7 @@ class Sockets(Protocol):
     def push(self, connection: Connection) -> None:
         """Send what the TLS of *connection* has produced by itself, of which the core knows nothing."""
 
-    def flush(self) -> None:
+    def sync(self) -> None:
         """Flush the store soon, even if no request waits for that."""
 
     def hurry(self, *, wanted: bool) -> None:

@@ -20,7 +20,7 @@ from dynafast.config import ClusterConfig, Settings
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity
-from dynafast.core.membership.join import answer_in, asking, create, enter, hello_in, inherit
+from dynafast.core.membership.join import asking, create, enter, hello_in, inherit, response_in
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.net.connect import connect, receive
@@ -218,7 +218,7 @@ async def _join(
     replace = settings.node.replace
     host = replace if settings.node.workers is not None and replace != name else None  # see `Settings.for_worker`
     request = asking(entry, replace=None if host else replace, replace_host=host, wishes=asdict(settings.cluster))
-    read = _host_answer_in if host else answer_in
+    read = _host_response_in if host else response_in
     problems: dict[str, str] = {}  # seed -> why it did not let this node in when it was last asked
     seeds = Seeds(addresses, time.monotonic_ns())
     names = Names()
@@ -227,7 +227,7 @@ async def _join(
         pause_ns, seed = seeds.next()
         await trio.sleep(pause_ns / 1e9)
         try:
-            answer = await _ask(seed, request, keys, names, silence_s=TRY_NS / 1e9, read=read)
+            response = await _ask(seed, request, keys, names, silence_s=TRY_NS / 1e9, read=read)
         except (OSError, PeerProtocolError) as error:
             problem = str(error)
         except RefusedError as error:
@@ -235,8 +235,8 @@ async def _join(
                 raise
             problem = str(error)
         else:
-            entry = inherit(entry, answer, replace=replace, given=_given(settings))
-            return Start(identity=enter(store, entry, answer), own=entry, created=False)
+            entry = inherit(entry, response, replace=replace, given=_given(settings))
+            return Start(identity=enter(store, entry, response), own=entry, created=False)
         if problems.get(str(seed)) != problem:
             problems[str(seed)] = problem
             log.info("join.waits", seed=str(seed), reason=problem)
@@ -244,12 +244,12 @@ async def _join(
     raise NotReachedError(f"could not join within {PATIENCE_NS / 1e9:.0f} s: {reasons}. {_EMPTY_REMEDY}")
 
 
-def _host_answer_in(message: list[Any]) -> dict[str, Any] | None:
-    """Do as `answer_in` for a JOIN that replaces a host. Releases up to 0.2.0 mistake it for an ordinary JOIN."""
+def _host_response_in(message: list[Any]) -> dict[str, Any] | None:
+    """Do as `response_in` for a JOIN that replaces a host. Releases up to 0.2.0 mistake it for an ordinary JOIN."""
     try:
-        answer = answer_in(message)
-        if answer is None or "replaced" in answer:
-            return answer
+        response = response_in(message)
+        if response is None or "replaced" in response:
+            return response
     except RefusedError as error:
         if error.code != "name-taken" or "host" in error.details:
             raise
@@ -278,7 +278,7 @@ async def _ask(
         reader = FrameReader()
         while data := await receive(stream, silence_s):
             for message in reader.feed(data if tls is None else tls.open(data)):
-                answer = read(message)
-                if answer is not None:
-                    return answer
+                response = read(message)
+                if response is not None:
+                    return response
     raise PeerProtocolError("the seed closed the connection without a response")

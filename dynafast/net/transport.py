@@ -33,18 +33,18 @@ class StreamSockets:
     """See `dynafast.net.sockets.Sockets`."""
 
     def __init__(
-        self, node: Node, turn: Callable[[], None], flusher: Syncer, reader: ReaderPool, throttle: Throttle
+        self, node: Node, turn: Callable[[], None], syncer: Syncer, reader: ReaderPool, throttle: Throttle
     ) -> None:
         self._node = node
         self._turn = turn
-        self._flusher = flusher
+        self._syncer = syncer
         self._reader = reader
         self._throttle = throttle
         self._most = for_connections()
         self._closures = node.runner.task(Closures)
         self._transports: dict[Connection, Transport] = {}
         self._listeners: list[tuple[socket.socket, Make]] = []
-        self._flush = trio.Event()
+        self._sync = trio.Event()
         self._work = trio.Event()
         self._round = trio.Event()
         self._nursery: trio.Nursery
@@ -68,8 +68,8 @@ class StreamSockets:
         for connection in self._node.take_dirty():
             self.push(connection)
         self._reader.begin(self._node.coordinator)
-        if self._node.flush_wanted:
-            self.flush()
+        if self._node.sync_wanted:
+            self.sync()
         if self._node.has_work:
             self._work.set()
         if self._node.requests_wait:
@@ -82,9 +82,9 @@ class StreamSockets:
         if transport is not None:
             transport.push()
 
-    def flush(self) -> None:
+    def sync(self) -> None:
         """See `Sockets`."""
-        self._flush.set()
+        self._sync.set()
 
     def hurry(self, *, wanted: bool) -> None:
         """See `Sockets`. Trio gives all tasks their turn anyway."""
@@ -95,15 +95,15 @@ class StreamSockets:
             for listener, make in self._listeners:
                 self._nursery.start_soon(self._accept, listener, make)
             self._nursery.start_soon(self._take_what_is_read)
-            self._nursery.start_soon(self._go_on)
+            self._nursery.start_soon(self._run_slice)
             self._nursery.start_soon(self._begin_rounds)
             task_status.started()
-            await self._flush_as_wanted()
+            await self._sync_as_wanted()
 
     def close(self) -> None:
         """See `Sockets`. The tasks of the connections have closed all sockets when they ended."""
         self._reader.close()
-        self._flusher.close()
+        self._syncer.close()
 
     async def _serve(self, connection: Connection, transport: "Transport") -> None:
         try:
@@ -133,16 +133,16 @@ class StreamSockets:
                 sock.close()
                 self._closures.note(Limit.OPEN_FILES)
 
-    async def _flush_as_wanted(self) -> None:
+    async def _sync_as_wanted(self) -> None:
         """Flush when asked, one flush at a time. All that arrives during one flush shares the next one."""
         while True:
-            await self._flush.wait()
-            self._flush = trio.Event()
-            self._flusher.begin()
-            await trio.lowlevel.wait_readable(self._flusher.done)
-            sequence = self._flusher.end()
+            await self._sync.wait()
+            self._sync = trio.Event()
+            self._syncer.begin()
+            await trio.lowlevel.wait_readable(self._syncer.done)
+            sequence = self._syncer.end()
             self._turn()
-            self._node.flushed(sequence)
+            self._node.synced(sequence)
             self.pump()
 
     async def _take_what_is_read(self) -> None:
@@ -160,14 +160,14 @@ class StreamSockets:
             self._node.next_round()
             self.pump()
 
-    async def _go_on(self) -> None:
+    async def _run_slice(self) -> None:
         eager = False
         while True:
             await self._work.wait()
             await trio.sleep(0 if eager else GAP_MS / 1000)
             self._work = trio.Event()
             self._turn()
-            eager = self._node.go_on()
+            eager = self._node.run_slice()
             self.pump()
 
 

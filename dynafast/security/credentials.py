@@ -71,7 +71,7 @@ class NodeCredentials:
         if not signers:
             raise ConfigError(f"{self.folder / AUTHORITY} is not a certificate from dynafast certs")
         self._dialling, self._accepting, self._signers = dialling, accepting, signers
-        self._withdrawn = withdrawn
+        self._revoked = withdrawn
         trusted = {ca_id(ca): ca for ca in cas}
         self._known |= trusted
         self._retired = self._known.keys() - trusted.keys()
@@ -83,11 +83,11 @@ class NodeCredentials:
 
     def dial(self) -> Tls:
         """Return the TLS of a connection that this node opens to another one."""
-        return Tls(self._dialling, accepted=False, check=partial(check_node, revoked=self._withdrawn))
+        return Tls(self._dialling, accepted=False, check=partial(check_node, revoked=self._revoked))
 
-    def is_withdrawn(self, id: str) -> bool:
+    def is_revoked(self, id: str) -> bool:
         """Whether the administrator has withdrawn the token or certificate with that id."""
-        return id in self._withdrawn
+        return id in self._revoked
 
     def is_retired(self, issuer: bytes) -> bool:
         """Whether the CA with that id was trusted, and is not any more."""

@@ -19,28 +19,28 @@ class Dialler:
 
     def __init__(self, uniform: Callable[[float, float], float]) -> None:
         self._uniform = uniform
-        self._under_way: set[bytes] = set()
+        self._in_flight: set[bytes] = set()
         self._pauses: dict[bytes, tuple[int, int]] = {}  # peer -> (not before, in nanoseconds; retries so far)
         self._reasons: dict[bytes, deque[str]] = {}  # peer -> why the last dials have failed
 
     @property
     def busy(self) -> bool:
         """Whether a peer is being dialled."""
-        return bool(self._under_way)
+        return bool(self._in_flight)
 
     def due(self, wanted: Mapping[bytes, str], now_ns: int) -> list[tuple[bytes, str]]:
         """Return the peers of *wanted* (node id → address) to dial now. Call `connected` or `failed` for each."""
         due = [
             (peer, address)
             for peer, address in wanted.items()
-            if peer not in self._under_way and self._pauses.get(peer, (0, 0))[0] <= now_ns
+            if peer not in self._in_flight and self._pauses.get(peer, (0, 0))[0] <= now_ns
         ]
-        self._under_way.update(peer for peer, _ in due)
+        self._in_flight.update(peer for peer, _ in due)
         return due
 
     def connected(self, peer: bytes) -> None:
         """The peer has accepted the connection."""
-        self._under_way.discard(peer)
+        self._in_flight.discard(peer)
         self._pauses.pop(peer, None)
         self._reasons.pop(peer, None)
 
@@ -58,6 +58,6 @@ class Dialler:
 
     def failed(self, peer: bytes, now_ns: int) -> None:
         """The peer was not reached: back off before the next try."""
-        self._under_way.discard(peer)
+        self._in_flight.discard(peer)
         _, retries = self._pauses.get(peer, (0, 0))
         self._pauses[peer] = (now_ns + int(REDIAL_NS.pause(retries) * self._uniform(0.5, 1.0)), retries + 1)

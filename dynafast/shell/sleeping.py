@@ -52,7 +52,7 @@ class Sleep:
         a tick that follows a full one on time is light.
         """
         follows_full_tick = self._requests.now_ns - self._ticked_ns < 2 * TICK_NS
-        return follows_full_tick and self._node.serves and not (self.is_asleep or self._node.runner.admission.alone)
+        return follows_full_tick and self._node.serves and not (self.is_asleep or self._node.runner.admission.is_idle)
 
     def _has_work(self) -> bool:
         return self._requests.has_work or self._node.computations.waiting > 0 or self._node.runner.admission.waiting > 0

@@ -19,7 +19,7 @@ class TickLoop:
         interval: says when to flush although no answer waits for that; None in durability ``group``.
         pump: sends what the core has produced, and begins a flush if an answer waits for one.
         dial: begins to connect to a peer, given its id and address. The process must tell `dialler` how that ended.
-        flush: begins a flush, unless one is under way.
+        sync: begins a flush, unless one is under way.
         ended: called with the reason when the node has ended itself and stops for good.
 
     Attributes:
@@ -35,7 +35,7 @@ class TickLoop:
         interval: SyncInterval | None,
         pump: Callable[[], None],
         dial: Callable[[bytes, str], None],
-        flush: Callable[[], None],
+        sync: Callable[[], None],
         ended: Callable[[str], None],
     ) -> None:
         self.dialler = Dialler(uniform)
@@ -44,7 +44,7 @@ class TickLoop:
         self._interval = interval
         self._pump = pump
         self._dial = dial
-        self._flush = flush
+        self._sync = sync
         self._ended = ended
         self._drained_by_ns = 0
         self._left_by_ns = 0  # 0: requests are still under way
@@ -58,7 +58,7 @@ class TickLoop:
         for peer, address in self.dialler.due(self._node.wanted(), now_ns):
             self._dial(peer, address)
         if self._interval is not None and self._interval.due(self._node.unsynced_bytes, now_ns):
-            self._flush()
+            self._sync()
         if self.stopping:
             return self._has_stopped(now_ns)
         if self._node.ended is not None:

@@ -138,7 +138,7 @@ def draw(
         latency_us=rng.choice([50, 200, 1000]),
         jitter_us=rng.choice([50, 500, 5000]),
         pieces=rng.choice([0.0, 0.0, 0.02, 0.2]),
-        flush_us=rng.choice([100, 500, 3000]),
+        sync_us=rng.choice([100, 500, 3000]),
         fault_ms=rng.choice([100, 300, 1000]),
         most_down=rng.choice([1, 1, 2, nodes]),
         most_faults=rng.choice([1, 3, 3, 6, 12]),

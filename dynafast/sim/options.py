@@ -47,7 +47,7 @@ class Options:
     latency_us: int
     jitter_us: int
     pieces: float
-    flush_us: int
+    sync_us: int
     fault_ms: int  # mean time between faults
     most_down: int  # machines that may be down or paused at one time
     most_faults: int  # at one time

@@ -20,12 +20,12 @@ def replay(result: Result, *, faults: str, bugs: frozenset[str] = frozenset()) -
 
 def last_line(result: Result) -> str:
     """Return the line that a run ends with."""
-    figures = f"seed={result.seed} ops={result.ops} events={result.events} digest={result.digest}"
+    metrics = f"seed={result.seed} ops={result.ops} events={result.events} digest={result.digest}"
     if result.unchecked:
-        figures += f" unchecked={len(result.unchecked)}"
+        metrics += f" unchecked={len(result.unchecked)}"
     if result.violation is None:
-        return f"sim: ok {figures}"
-    return f"sim: failed invariant={result.violation.invariant} {figures}"
+        return f"sim: ok {metrics}"
+    return f"sim: failed invariant={result.violation.invariant} {metrics}"
 
 
 def unchecked(result: Result) -> list[str]:

@@ -27,7 +27,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.coverage import rules, watching
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
-from dynafast.sim.faults.operators import OperatorRequest, start_over, tidy
+from dynafast.sim.faults.operators import OperatorRequest, reconcile_members, start_over
 from dynafast.sim.faults.registry import FAULTS, GROUPS, CannotStrike
 from dynafast.sim.machines.cluster import HEALTHY, SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
@@ -163,7 +163,7 @@ class Simulation(SimulatedCluster):
         if self.options.gc_wait_ms and not self.options.workloads:  # those would not pause
             self._run_until(lambda: self.ops >= self.options.ops // 2, SAFETY_NS // 2)
             until_ns += self._lull()
-        if self.may_go_on():
+        if self.may_continue():
             self.world.run(until_ns)
         self._over = True
         for unrest in self.lasting:
@@ -193,7 +193,7 @@ class Simulation(SimulatedCluster):
     def check_no_errors(self) -> None:
         """Check that no node has sent an error that clients did not cause: the library hides most by retrying."""
         for host in self.hosts:
-            errors = {code: count for code, count in host.node.coordinator.shown_figures()["errors"].items() if count}
+            errors = {code: count for code, count in host.node.coordinator.shown_metrics()["errors"].items() if count}
             if (late := errors.get("late")) and excuses.granted(excuses.for_late_refusals(self, host, late), late):
                 del errors["late"]
             if not errors.keys() <= HEALTHY:
@@ -230,13 +230,13 @@ class Simulation(SimulatedCluster):
             host.set_clock(0)
         for host in self.hosts:
             self.restart(host)
-        tidy(self)
+        reconcile_members(self)
         self._resets_clocks = True
         self.world.after(clock_faults.LOOK_NS, clock_faults.reset_nodes_ahead, self)
 
     def read_damaged(self) -> None:
         """Read every record that was damaged: a node cannot know of the damage before it reads the record."""
-        for key in sorted(self.damaged):
+        for key in sorted(self.corrupt_keys):
             for host in self.hosts:
                 OperatorRequest(self, host, Op.GET, [key, {"r": self.options.replicas}])
                 self.read_from_disk(host, key)

@@ -1,7 +1,7 @@
 """The interface of a store. RocksDB and memory implement it, and pass the same tests.
 
 The core calls a store from one thread. On the request path these calls do not wait for a slow disk: `put` and `write`
-hand a change to the store's log without syncing it, and `glance` reads the disk only while that is fast. Two methods
+hand a change to the store's log without syncing it, and `peek` reads the disk only while that is fast. Two methods
 are called from other threads: `sync`, which makes everything durable that was accepted so far, and `get_many`, which
 reads from the disk. A store does not know what a record means.
 """
@@ -165,7 +165,7 @@ class Store(Protocol):
             StoreError: the disk cannot be read.
         """
 
-    def glance(self, key: bytes) -> bytes | Place | None:
+    def peek(self, key: bytes) -> bytes | Place | None:
         """Do as `get`, but return `ON_DISK` if that would take a read from a slow disk.
 
         *key* may be a bare position. No object has that key, but reading it loads the first blocks of that position's

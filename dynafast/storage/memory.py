@@ -79,7 +79,7 @@ class MemoryStore:
         """See `Store`."""
         return self.read(Family.OBJECTS, key)
 
-    def glance(self, key: bytes) -> bytes | Place | None:
+    def peek(self, key: bytes) -> bytes | Place | None:
         """See `Store`. This one has everything in memory, so the answer is never `ON_DISK`."""
         return self.get(key)
 

@@ -65,7 +65,7 @@ class RocksStore(Database):
     def __init__(self, path: Path, budget: Budget | None = None) -> None:
         super().__init__(path, budget or Budget())
         self._logs: WalSyncer | None = None  # syncs the logs on Linux; None on other systems
-        self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
+        self.peek = self._lookup.peek  # see `Store`; bound here so that no Python code runs for a lookup
         self._scans = ScanWaits()
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
@@ -103,12 +103,12 @@ class RocksStore(Database):
 
     @property
     def lookups(self) -> int:
-        """How many keys `glance` has looked up in RocksDB."""
+        """How many keys `peek` has looked up in RocksDB."""
         return self._lookup.lookups
 
     @property
     def lookup(self) -> Lookup:
-        """Decides which reads `glance` leaves to threads, and tells them how slow the disk is."""
+        """Decides which reads `peek` leaves to threads, and tells them how slow the disk is."""
         return self._lookup
 
     def get(self, key: bytes) -> bytes | None:
@@ -271,7 +271,7 @@ class RocksStore(Database):
         except Exception as error:
             raise store_error(error) from error
 
-    def flusher(self) -> Syncer:
+    def syncer(self) -> Syncer:
         """Return a `Syncer` that syncs this store. Close it before the store."""
         return ThreadSyncer(self.sync) if self._logs is None else StoreSyncer(self, self._logs)
 

@@ -20,7 +20,7 @@ from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError
 from dynafast.http.origins import is_foreign, is_local
 from dynafast.web import feed, keys, metrics, search
 from dynafast.web.access import Visitors
-from dynafast.web.responses import answer_error, answer_http_error, problem, streamed
+from dynafast.web.responses import error_response, http_error_response, problem, streamed
 
 PAGE = Path(__file__).parent / "page"
 KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
@@ -145,10 +145,10 @@ async def _ready(request: Request) -> Response:
     return JSONResponse({"ready": ready, "reason": state.problem()}, 200 if ready else 503)
 
 
-async def _answer_denied(request: Request, error: Exception) -> Response:
+async def _respond_denied(request: Request, error: Exception) -> Response:
     if isinstance(error, AccessDeniedError) and error.code == "unauthenticated":
         request.app.state.visitors.forget(request)
-    return await answer_error(request, error)
+    return await error_response(request, error)
 
 
 def _key_route(path: str, endpoint: Callable[[Request], Awaitable[Response]]) -> Route:
@@ -204,9 +204,9 @@ def make_app(
             Mount("/page", StaticFiles(directory=PAGE)),
         ],
         exception_handlers={
-            AccessDeniedError: _answer_denied,
-            DynafastError: answer_error,
-            HTTPException: answer_http_error,
+            AccessDeniedError: _respond_denied,
+            DynafastError: error_response,
+            HTTPException: http_error_response,
         },
         lifespan=lifespan,
     )

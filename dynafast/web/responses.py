@@ -68,7 +68,7 @@ def problem(code: str, message: str, details: dict[str, object] | None = None) -
     return JSONResponse(content, status_of(code), headers)
 
 
-async def answer_error(_: Request, error: Exception) -> JSONResponse:
+async def error_response(_: Request, error: Exception) -> JSONResponse:
     """Answer a request that has failed with a `DynafastError`."""
     match error:
         case UnavailableError():  # without its advice: HTTP takes no quorums
@@ -82,7 +82,7 @@ async def answer_error(_: Request, error: Exception) -> JSONResponse:
     raise error
 
 
-async def answer_http_error(_: Request, error: Exception) -> JSONResponse:
+async def http_error_response(_: Request, error: Exception) -> JSONResponse:
     """Answer a request for a path or with a method that does not exist."""
     assert isinstance(error, HTTPException)
     answer = problem("not-found" if error.status_code == HTTPStatus.NOT_FOUND else "bad-request", error.detail)

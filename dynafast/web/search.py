@@ -9,7 +9,7 @@ from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, T
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.web.keys import versions_of
-from dynafast.web.view import ANSWER_S, View
+from dynafast.web.view import RESPONSE_S, View
 
 ITEMS_SHOWN = 20
 
@@ -31,7 +31,7 @@ async def find(view: View, key: bytes) -> dict[str, Any]:
 async def _find_items(view: View, key: bytes, *, atomic: bool) -> dict[str, Any] | None:
     try:
         items = (view.client.atomic if atomic else view.client).sorted_map(key)
-        found, cursor = await items.page(limit=ITEMS_SHOWN + 1, timeout=ANSWER_S)
+        found, cursor = await items.page(limit=ITEMS_SHOWN + 1, timeout=RESPONSE_S)
     except (BadRequestError, TooLargeError):  # the cluster's data format has no items, or the key is too long for any
         return None
     except DynafastError as error:
@@ -71,7 +71,7 @@ async def _find_atomic(view: View, key: bytes) -> dict[str, Any] | None:
     if replicas and all(here is not None and not here["versions"] for here in replicas):
         return None  # the page repeats its search every second: spare the cluster a consensus read
     try:
-        found = await view.client.atomic.get(key, timeout=ANSWER_S)
+        found = await view.client.atomic.get(key, timeout=RESPONSE_S)
     except DynafastError as error:
         return {**result, "error": str(error)}
     if found.value is None:

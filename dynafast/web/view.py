@@ -19,7 +19,7 @@ from dynafast.web.sentences import sentences
 from dynafast.wording import availability_lines
 
 FRESH_S = 0.5  # a collection is shown again for so long
-ANSWER_S = 1.5  # a node that has not answered by then is shown as silent
+RESPONSE_S = 1.5  # a node that has not answered by then is shown as silent
 ASKED_MAX = 32  # nodes that are asked at the same time
 TOP_ROWS = 5
 
@@ -136,7 +136,7 @@ class View:
         """Return the hot keys and slow requests. They are no part of `State`, so that no key can reach the metrics."""
         async with self._top_lock:
             if not self._top or time.monotonic() - self._top_s > FRESH_S:
-                self._top = await self.client._run(lambda call: read_top(call, limit=TOP_ROWS, timeout=ANSWER_S))
+                self._top = await self.client._run(lambda call: read_top(call, limit=TOP_ROWS, timeout=RESPONSE_S))
                 self._top_s = time.monotonic()
             return self._top
 
@@ -167,7 +167,7 @@ class View:
     async def ask_all(
         self, addresses: dict[str, str], ask: Callable[[str], Awaitable[dict[str, Any]]]
     ) -> dict[str, dict[str, Any]]:
-        """Ask all nodes at once; return the answers that come within `ANSWER_S`, by the names of the nodes."""
+        """Ask all nodes at once; return the answers that come within `RESPONSE_S`, by the names of the nodes."""
         answers: dict[str, dict[str, Any]] = {}
         limiter = anyio.CapacityLimiter(ASKED_MAX)
 
@@ -178,7 +178,7 @@ class View:
                 except DynafastError:
                     return  # the node is shown as silent
 
-        with anyio.move_on_after(ANSWER_S):
+        with anyio.move_on_after(RESPONSE_S):
             async with anyio.create_task_group() as tasks:
                 for name, address in addresses.items():
                     tasks.start_soon(one, name, address)

@@ -41,8 +41,8 @@ def test_visitors_count_only_real_harm(shop):
 
     def harm():
         visitor.check()
-        figures = results.figures([visitor], KILLED, 0, 0)
-        return [figures[name] for name in ("failed", "stale", *results.HARM)]
+        metrics = results.metrics([visitor], KILLED, 0, 0)
+        return [metrics[name] for name in ("failed", "stale", *results.HARM)]
 
     assert harm() == [0, 0, 0, 0, 0]
     kept, *_, other = [login for login in visitor.logins if not login.leaving]
@@ -78,7 +78,7 @@ def test_the_form_shows_the_quantity_in_the_cart_and_a_removal_leaves_no_item(sh
 def row(outage, *pages):
     visitor = Visitor("bob", "", "")
     visitor.pages = [Page(began, seconds, status, "") for began, seconds, status in pages]
-    return {"fault": outage.title, "store": "dynafast", **results.figures([visitor], outage, 0, 20)}
+    return {"fault": outage.title, "store": "dynafast", **results.metrics([visitor], outage, 0, 20)}
 
 
 def test_targets_allow_for_the_first_seconds_of_sickness_but_not_of_one_death():

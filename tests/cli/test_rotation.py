@@ -73,7 +73,7 @@ def test_a_lost_ca_is_replaced_as_the_manual_says(tmp_path: Path) -> None:
     new = Authority(tmp_path / "new")
     keys = NodeCredentials(new.node("n1"), trusted=False)
     old_pass, new_pass = keys.read(kept), keys.read(new.token("new", Level.READ))
-    assert keys.is_withdrawn(keys.read(revoked).id)
+    assert keys.is_revoked(keys.read(revoked).id)
     assert not keys.is_retired(old_pass.issuer)
     new.finish_rotation()
     keys.reload()

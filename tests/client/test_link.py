@@ -66,7 +66,7 @@ def test_answers_find_their_tickets_in_any_order() -> None:
         second,
         first,
     ]
-    assert (first.answer, second.answer) == (Done("a"), Done("b"))
+    assert (first.response, second.response) == (Done("a"), Done("b"))
 
 
 def test_answer_to_a_recalled_request_finds_nobody_and_the_next_caller_gets_its_own() -> None:
@@ -79,7 +79,7 @@ def test_answer_to_a_recalled_request_finds_nobody_and_the_next_caller_gets_its_
     link.receive(pack([OK, given_up.number, "old"]), 0.0)
     assert not other.settled
     link.receive(pack([OK, other.number, "new"]), 0.0)
-    assert other.answer == Done("new")
+    assert other.response == Done("new")
 
 
 def test_request_that_was_not_handed_yet_can_be_recalled() -> None:
@@ -109,7 +109,7 @@ def test_answers_before_a_bad_frame_still_settle_their_tickets() -> None:
     with pytest.raises(PeerProtocolError):
         link.receive(pack([OK, first.number, "a"]) + pack([99, 99, 99]), 0.0)
     assert link.lose(NotReachedError("gone")) == [first, second]
-    assert first.answer == Done("a")
+    assert first.response == Done("a")
     assert first.failure is None
 
 
@@ -184,7 +184,7 @@ def test_answers_are_the_same_however_they_are_cut(cuts: list[int]) -> None:
         settled += link.receive(data[:cut], 0.0)
         data = data[cut:]
     settled += link.receive(data, 0.0)
-    assert [ticket.answer for ticket in settled] == [Done(ticket.number) for ticket in settled]
+    assert [ticket.response for ticket in settled] == [Done(ticket.number) for ticket in settled]
     assert len(settled) == 12
 
 
@@ -251,5 +251,5 @@ def test_items_are_never_sent_to_a_node_that_would_take_them_for_plain_keys(op: 
     link.output(0.0, time=0)
     assert (early.handed, late.handed, plain.handed) == (False, False, True)
     for ticket in (early, late):
-        assert isinstance(ticket.answer, BadRequestError)
-        assert "dynafast upgrade" in str(ticket.answer)
+        assert isinstance(ticket.response, BadRequestError)
+        assert "dynafast upgrade" in str(ticket.response)

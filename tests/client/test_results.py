@@ -28,7 +28,7 @@ def answer(op: int, fields: list[object], result: type, *, encode=pack) -> GetRe
     ticket = link.send(Request(op, (b"k",), {}, timed=True, result=result, resolver=lww), 5.0, None)
     link.output(0.0, 0)
     link.receive(encode([FOUND if op == Op.GET else WRITTEN, ticket.number, *fields]), 0.0)
-    return ticket.answer
+    return ticket.response
 
 
 def found(*versions: Version, encode=pack) -> GetResult:

@@ -319,9 +319,9 @@ def test_streams_are_bounded_and_a_stalled_one_is_closed(monkeypatch, accept, st
 
 def test_status_and_metrics_show_the_log(cluster, client, http):
     client.put(b"measured", b"x", w=3)
-    figures = client.status()["feed"]
-    assert figures["bytes"] > 0
-    assert (figures["bytes_max"], figures["retention_s"]) == (1 << 30, 3600)
+    metrics = client.status()["feed"]
+    assert metrics["bytes"] > 0
+    assert (metrics["bytes_max"], metrics["retention_s"]) == (1 << 30, 3600)
     assert "change log: size " in run(cluster, "status").stdout
     eventually(lambda: client.status()["feed"]["age_s"] > 0, "the oldest entry is a second old")
     assert http.get("/metrics").text.count("\ndynafast_feed_log_bytes{") == 3

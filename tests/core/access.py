@@ -27,7 +27,7 @@ class Issued:
     def is_retired(self, issuer: bytes) -> bool:
         return False
 
-    def is_withdrawn(self, id: str) -> bool:
+    def is_revoked(self, id: str) -> bool:
         return id in self.gone
 
 

@@ -49,9 +49,9 @@ class ColdStore(MemoryStore):
         self.cold: set[bytes] | None = set()
         super().__init__()
 
-    def glance(self, key: bytes) -> bytes | Place | None:
+    def peek(self, key: bytes) -> bytes | Place | None:
         cold = key not in self.staged and (self.cold is None or key[8:] in self.cold)
-        return ON_DISK if cold else super().glance(key)
+        return ON_DISK if cold else super().peek(key)
 
 
 class Pipe:
@@ -122,7 +122,7 @@ class Member:
         self.sleep: Sleep
         self.ticked_ns = 0
         self.up = False
-        self.flushing = True  # a test may hold flushes back
+        self.syncing = True  # a test may hold flushes back
         self.reading = True  # and reads of the disk
         self.admitting = True  # and the rounds in which waiting requests begin
         self.blocked: set[Connection] = set()  # their sockets are full, so a shell would not resume them
@@ -139,7 +139,7 @@ class Member:
     def next_turn_ns(self) -> int:
         """Return when it would next have anything to do, if nothing arrived."""
         node = self.node
-        uses_disk = (self.flushing and node.flush_wanted) or (self.reading and node.reads_wanted)
+        uses_disk = (self.syncing and node.sync_wanted) or (self.reading and node.reads_wanted)
         return self.cluster.now_ns if uses_disk or node.has_work or node.computations.waiting else self.next_tick_ns()
 
     def tick_if_due(self) -> None:
@@ -389,10 +389,10 @@ class Cluster:
                 member.node.read(keys, member.store.get_many(keys))
                 self.pump(member)
             while member.node.has_work:
-                member.node.go_on()
+                member.node.run_slice()
                 self.pump(member)
-            if member.flushing and (member.node.flush_wanted or not member.group):
-                member.node.flushed(member.store.sync())
+            if member.syncing and (member.node.sync_wanted or not member.group):
+                member.node.synced(member.store.sync())
                 self.pump(member)
 
     def advance(self, until_ns: int) -> None:

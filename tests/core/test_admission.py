@@ -88,10 +88,10 @@ def test_share_follows_load_and_limit_whatever_a_piece_costs(
     loop.run(1)
     assert loop.run(2) == pytest.approx(share, rel=0.05)
     assert loop.longest_ns < (MS if load == 1 else SLICE_NS) + piece_ns  # requests take turns of up to 1 ms
-    figures = loop.admission.figures()
-    assert figures["used_percent"] == pytest.approx(100 * share, rel=0.1)
-    assert figures["p99_us"] == (1000 if load else 0)
-    assert loop.admission.alone == (not load)
+    metrics = loop.admission.metrics()
+    assert metrics["used_percent"] == pytest.approx(100 * share, rel=0.1)
+    assert metrics["p99_us"] == (1000 if load else 0)
+    assert loop.admission.is_idle == (not load)
 
 
 def test_work_gives_way_when_requests_come_and_returns_when_they_go() -> None:

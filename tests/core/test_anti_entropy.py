@@ -153,6 +153,6 @@ def working(member: Member) -> list[Pair]:
 def test_replicas_in_different_rounds_become_alike_too() -> None:
     cluster = Cluster(3)
     for number, member in enumerate(cluster.members):
-        member.node.cluster.replica.raise_round(3 * number)
+        member.node.cluster.replica.raise_epoch(3 * number)
     scatter(cluster, random.Random(3), 50)
     converge(cluster)

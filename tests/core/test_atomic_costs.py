@@ -45,11 +45,11 @@ def test_the_sweep_does_not_read_new_keys_for_their_promises() -> None:
 def test_a_single_voter_responds_only_after_its_sync() -> None:
     cluster = Cluster(1)
     [member], client = cluster.members, cluster.client(0)
-    member.flushing = False
+    member.syncing = False
     client.send([Op.CHANGE, 99, b"key", "add", 1, bytes(15) + b"1", {}])
     run_ms(cluster, 200)
     assert client.answers() == []
-    member.node.flushed(member.store.sync())
+    member.node.synced(member.store.sync())
     run_ms(cluster, 10)
     assert [answer[0] for answer in client.answers()] == [Op.OK]
 

@@ -203,7 +203,7 @@ def test_a_request_is_refused_after_a_quarter_of_its_timeout(cluster, member, ki
     assert outcomes(pipe) == {outcome: 1}
     if outcome == "overloaded":
         assert member.node.coordinator.writes == writes
-        assert member.node.coordinator.shown_figures()["errors"] == {"overloaded": 1}
+        assert member.node.coordinator.shown_metrics()["errors"] == {"overloaded": 1}
 
 
 def test_a_burst_refuses_nothing_that_has_time_left(cluster, member):
@@ -216,7 +216,7 @@ def test_a_burst_refuses_nothing_that_has_time_left(cluster, member):
 
 def test_the_wait_counts_against_the_timeout(cluster, member):
     exhaust(member)
-    pipe, member.flushing = cluster.client(0), False
+    pipe, member.syncing = cluster.client(0), False
     send(pipe, [put(1, timeout=1000)])
     next_round(member, took_ms=200)
     run_ms(cluster, 790)
@@ -251,13 +251,13 @@ def test_a_client_that_has_gone_costs_nothing_more(cluster, member):
     next_round(member)
     run_ms(cluster, 50)
     assert member.store.get(okey(b"key-1")) is None
-    assert member.node.coordinator.shown_figures()["budget"] == {"waiting_bytes": 0, "wait_ms": 0, "in_flight": 0}
+    assert member.node.coordinator.shown_metrics()["budget"] == {"waiting_bytes": 0, "wait_ms": 0, "in_flight": 0}
 
 
 def test_status_shows_how_long_requests_have_waited(cluster, member):
     exhaust(member)
     next_round(member, took_ms=70)
-    shown = member.node.coordinator.shown_figures()["budget"]
+    shown = member.node.coordinator.shown_metrics()["budget"]
     assert shown["wait_ms"] == 70
     assert shown["waiting_bytes"] > 16 * KIB
 
@@ -274,7 +274,7 @@ def test_a_waiting_connection_is_read_ahead_up_to_a_bound(member):
 
 def test_a_node_whose_disk_hangs_begins_no_more_and_refuses_in_time(cluster):
     member = cluster.members[0]
-    member.flushing = False
+    member.syncing = False
     pipes = [cluster.client(0) for _ in range(4)]
     for number, pipe in enumerate(pipes):
         send(pipe, [put(1000 * number + id, timeout=4000) for id in range(1, 601)])
@@ -283,7 +283,7 @@ def test_a_node_whose_disk_hangs_begins_no_more_and_refuses_in_time(cluster):
     send(light, [get(1)])
     assert outcomes(light) == {"ok": 1}
     run_ms(cluster, 1100)
-    member.flushing = True
+    member.syncing = True
     run_ms(cluster, 50)
     assert sum(map(outcomes, pipes), Counter()) == {"ok": 524, "overloaded": 2400 - 524}
     assert member.node.coordinator.budget.in_flight == 0
@@ -298,13 +298,13 @@ def test_long_latencies_below_the_capacity_refuse_nothing(slow):
     pipes, ids, most = [cluster.client(0) for _ in range(4)], count(1), 0
     for step in range(150):
         for member in cluster.members:
-            member.flushing = slow != "disk" or step % 20 == 19
+            member.syncing = slow != "disk" or step % 20 == 19
         for pipe in pipes:
             send(pipe, [put(next(ids)) for _ in range(12)])
         cluster.step(10 * MS)
         most = max(most, cluster.members[0].node.coordinator.budget.in_flight)
     for member in cluster.members:
-        member.flushing = True
+        member.syncing = True
     run_ms(cluster, 1000)
     assert sum(map(outcomes, pipes), Counter()) == {"ok": 150 * 4 * 12}
     assert most > 1.5 * IN_FLIGHT_MIN

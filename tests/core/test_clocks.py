@@ -76,9 +76,9 @@ def test_a_malformed_report_changes_nothing(clock: object) -> None:
 def test_an_epoch_from_the_far_future_is_refused() -> None:
     cluster = Cluster(3)
     state = cluster.members[0].node.cluster
-    state.follow_round(from_ms(EPOCH_MS + DAY_MS))
+    state.follow_epoch(from_ms(EPOCH_MS + DAY_MS))
     run_ms(cluster, 50)
-    assert state.replica.round == 0
+    assert state.replica.epoch == 0
 
 
 @pytest.mark.parametrize(("role", "name", "warns"), [("peer", "n7", 1), ("client", "n7", 0), ("peer", "\x1b[2J", 0)])

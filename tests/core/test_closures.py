@@ -29,4 +29,4 @@ def test_a_storm_is_counted_in_full_and_logged_in_a_few_lines(monkeypatch: pytes
     assert lines.pop()[1]["limit"] == "stalled-output", "a storm hides no other limit"
     closures.tick(PERIOD_NS)
     assert lines == [*[single] * LINES_MAX, ("connections.closed", {**told, "count": 1000 - LINES_MAX})]
-    assert node.runner.figures()["connections_closed"]["handshakes"] == 1001
+    assert node.runner.metrics()["connections_closed"]["handshakes"] == 1001

@@ -40,7 +40,7 @@ def test_ranges_of_one_key_wait_for_one_read_and_other_requests_do_not(found):
     member.node.read(keys, [found])
     cluster.pump(member)
     assert carts(client) == [[b"milk"]] * 2
-    assert not member.node.cluster.replica.damaged
+    assert not member.node.cluster.replica.corrupt_keys
 
 
 def test_a_replica_waits_for_its_disk_too():
@@ -72,7 +72,7 @@ def test_paused_ranges_continue_in_order():
     client.send([Op.RANGE, 901, b"empty", None])
     for paused, wanted in ((True, []), (False, [[b"milk"], []])):
         member.store.ranges_paused = paused
-        member.node.go_on()
+        member.node.run_slice()
         cluster.pump(member)
         assert carts(client) == wanted
 

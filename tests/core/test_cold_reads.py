@@ -195,7 +195,7 @@ def test_a_damaged_record_is_no_answer(count: int) -> None:
         assert client.ask(Op.PUT, b"k", b"2", None, b"2" * 16, {})[CODE] == "corrupt"
     else:
         assert values(answer) == [b"1"]
-    assert member.node.cluster.replica.damaged == {okey(b"k")} or count > 1
+    assert member.node.cluster.replica.corrupt_keys == {okey(b"k")} or count > 1
 
 
 def test_a_read_that_fails_is_no_answer() -> None:

@@ -33,7 +33,7 @@ def test_a_damaged_record_is_healed_while_one_copy_is_intact(count: int) -> None
     cluster = Cluster(3)
     where = holders(cluster, b"key")
     damaged_on(cluster, b"key", *where[:count])
-    cluster.run_until(lambda: not any(member.node.cluster.replica.damaged for member in where), limit_ms=5_000)
+    cluster.run_until(lambda: not any(member.node.cluster.replica.corrupt_keys for member in where), limit_ms=5_000)
     assert {held(member, b"key") for member in where} == {record(1).digest()}
     run_ms(cluster, 5_000)
     roots = {member.node.cluster.replica.trees.root(partition(cluster, b"key")) for member in where}
@@ -46,8 +46,8 @@ def test_a_record_that_can_be_read_again_is_kept(nodes: int) -> None:
     member = cluster.members[0]
     replica = member.node.cluster.replica
     replica.merge(okey(b"key"), record(1))
-    replica.damaged.add(okey(b"key"))
-    cluster.run_until(lambda: not replica.damaged, limit_ms=5_000)
+    replica.corrupt_keys.add(okey(b"key"))
+    cluster.run_until(lambda: not replica.corrupt_keys, limit_ms=5_000)
     assert held(member, b"key") == record(1).digest()
 
 
@@ -68,7 +68,7 @@ def test_a_damaged_record_waits_for_a_seat_that_cannot_be_asked() -> None:
     cluster.restart(away)
     both = record(1).merge(record(2)).digest()
     cluster.run_until(
-        lambda: not damaged.node.cluster.replica.damaged and held(damaged, b"key") == both, limit_ms=5_000
+        lambda: not damaged.node.cluster.replica.corrupt_keys and held(damaged, b"key") == both, limit_ms=5_000
     )
     assert intact.up
 
@@ -92,7 +92,7 @@ def test_a_former_owner_is_asked_if_the_copy_of_another_seat_is_lost_too(
         assert cluster.client(cluster.members.index(stale)).ask(Op.REMOVE, second.name, True)[0] == Op.OK
     else:
         damaged_on(cluster, b"key", damaged, second)
-    cluster.run_until(lambda: not damaged.node.cluster.replica.damaged, limit_ms=5_000)
+    cluster.run_until(lambda: not damaged.node.cluster.replica.corrupt_keys, limit_ms=5_000)
     assert held(damaged, b"key") == record(1).merge(record(2)).digest()
 
 
@@ -103,7 +103,7 @@ def test_a_damaged_record_that_no_other_seat_has_is_forgotten() -> None:
     damage(member, b"key")
     with pytest.raises(CorruptRecordError):
         held(member, b"key")
-    cluster.run_until(lambda: not member.node.cluster.replica.damaged, limit_ms=5_000)
+    cluster.run_until(lambda: not member.node.cluster.replica.corrupt_keys, limit_ms=5_000)
     assert held(member, b"key") is None
 
 
@@ -117,7 +117,7 @@ def test_a_record_that_two_seats_had_and_that_is_damaged_on_both_is_not_forgotte
         with pytest.raises(CorruptRecordError):
             held(member, b"key")
     run_ms(cluster, 5_000)
-    assert all(member.node.cluster.replica.damaged for member in both)
+    assert all(member.node.cluster.replica.corrupt_keys for member in both)
     assert cluster.client(cluster.members.index(empty)).ask(Op.GET, b"key", {})[0] == Op.ERROR, (
         "not found would be a lie"
     )
@@ -128,10 +128,10 @@ def test_a_record_damaged_everywhere_stays_so_until_a_hint_brings_it() -> None:
     where = holders(cluster, b"key")
     damaged_on(cluster, b"key", *where)
     run_ms(cluster, 5_000)
-    assert all(member.node.cluster.replica.damaged for member in where)
+    assert all(member.node.cluster.replica.corrupt_keys for member in where)
     keeper = next(member for member in cluster.members if member not in where)
     keeper.node.cluster.replica.merge(okey(b"key"), record(1), where[0].node.cluster.own.id)
-    cluster.run_until(lambda: not any(member.node.cluster.replica.damaged for member in where), limit_ms=10_000)
+    cluster.run_until(lambda: not any(member.node.cluster.replica.corrupt_keys for member in where), limit_ms=10_000)
     assert {held(member, b"key") for member in where} == {record(1).digest()}
 
 
@@ -142,7 +142,7 @@ def test_a_record_that_is_damaged_again_is_not_replaced_by_the_first_copy_that_c
     damaged_on(cluster, b"key", *where)
     run_ms(cluster, 5_000)
     where[0].node.cluster.replica.restore(okey(b"key"), record(1))
-    cluster.run_until(lambda: not any(member.node.cluster.replica.damaged for member in where), limit_ms=10_000)
+    cluster.run_until(lambda: not any(member.node.cluster.replica.corrupt_keys for member in where), limit_ms=10_000)
     cluster.step()  # the next tick notices the repair
     damage(where[1], b"key")
     with pytest.raises(CorruptRecordError):
@@ -155,8 +155,8 @@ def test_a_put_that_is_sent_again_after_its_record_was_healed_is_not_acknowledge
     cluster = Cluster(3)
     one, *others = holders(cluster, b"key")
     for other in others:
-        other.node.cluster.follow_round(1)
-    cluster.run_until(lambda: all(other.node.cluster.replica.round == 1 for other in others))
+        other.node.cluster.follow_epoch(1)
+    cluster.run_until(lambda: all(other.node.cluster.replica.epoch == 1 for other in others))
     client = cluster.client(cluster.members.index(one))
     client.send([Op.PUT, 1, b"key", b"value", None, b"1" * 16, {}])
     one.node.cluster.replica.restore(okey(b"key"), record(2))
@@ -172,7 +172,7 @@ def test_a_read_that_meets_a_damaged_record_is_answered_by_the_others_and_heals_
     damage(cluster.members[0], key)
     found = client.ask(Op.GET, key, {})
     assert [version[4] for version in found[2]] == [b"value"]
-    cluster.run_until(lambda: not cluster.members[0].node.cluster.replica.damaged, limit_ms=5_000)
+    cluster.run_until(lambda: not cluster.members[0].node.cluster.replica.corrupt_keys, limit_ms=5_000)
 
 
 def test_a_damaged_hint_is_healed_once_its_target_is_back_and_then_delivered() -> None:
@@ -188,7 +188,7 @@ def test_a_damaged_hint_is_healed_once_its_target_is_back_and_then_delivered() -
     cluster.restart(where[0])
     cluster.run_until(lambda: not keeper.node.cluster.replica.hints.pending, limit_ms=15_000)
     assert held(where[0], b"key") == record(1).digest()
-    assert not keeper.node.cluster.replica.damaged
+    assert not keeper.node.cluster.replica.corrupt_keys
 
 
 def broken_range(cluster: Cluster, member: Member, number: int) -> None:
@@ -225,12 +225,12 @@ def test_a_partition_of_which_a_range_cannot_be_read_is_given_up_pulled_and_serv
     with pytest.raises(CorruptRecordError):
         damaged.node.cluster.replica.scan(number, b"", 10)
     before = damaged.node.cluster.seats.seats_of(damaged.node.cluster.own.id, number)
-    round_ = damaged.node.cluster.replica.round
+    round_ = damaged.node.cluster.replica.epoch
     cluster.run_until(lambda: not damaged.node.cluster.view.own[number], limit_ms=2_000)
     cluster.run_until(lambda: bool(damaged.node.cluster.view.own[number]), limit_ms=10_000)
-    assert {member.node.cluster.replica.round > round_ for member in where} == {True}  # its lost votes do not count
+    assert {member.node.cluster.replica.epoch > round_ for member in where} == {True}  # its lost votes do not count
     assert held(damaged, key) == record(1).digest()
-    assert not damaged.node.cluster.replica.broken
+    assert not damaged.node.cluster.replica.corrupt_partitions
     after = damaged.node.cluster.seats.seats_of(damaged.node.cluster.own.id, number)
     assert [seat.seat for seat in after] == [seat.seat for seat in before]
     assert all(late.k > early.k for late, early in zip(after, before, strict=True))
@@ -310,4 +310,4 @@ def test_a_partition_that_is_streamed_while_the_corrupt_file_still_fails_scans_i
     discard(asked[0])
     cluster.run_until(lambda: bool(member.node.cluster.view.own[number]), limit_ms=15_000)
     assert held(member, b"key") == record(1).digest()
-    assert not member.node.cluster.replica.broken
+    assert not member.node.cluster.replica.corrupt_partitions

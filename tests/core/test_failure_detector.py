@@ -32,10 +32,10 @@ def test_a_short_pause_and_a_slow_fsync_raise_no_suspicion():
         pause(cluster, member)
         run_ms(cluster, 550)
         resume(cluster, member)
-        member.flushing = False
-        member.node.runner.after_flush(lambda: None)
+        member.syncing = False
+        member.node.runner.after_sync(lambda: None)
         run_ms(cluster, 950)
-        member.flushing = True
+        member.syncing = True
         run_ms(cluster, 100)
     assert seen(cluster, "peer.suspected") == []
 
@@ -93,10 +93,10 @@ def test_patience_stays_within_its_bounds_whatever_the_answers_took() -> None:
 def test_a_node_whose_flush_is_stuck_is_suspected_while_it_lasts() -> None:
     cluster = Cluster(3)
     stuck, *others = cluster.members
-    stuck.flushing = False
-    stuck.node.runner.after_flush(lambda: None)
+    stuck.syncing = False
+    stuck.node.runner.after_sync(lambda: None)
     cluster.run_until(lambda: all(suspects(member) == {stuck.name} for member in others), limit_ms=3_000)
-    stuck.flushing = True
+    stuck.syncing = True
     cluster.run_until(lambda: not any(suspects(member) for member in others), limit_ms=1_500)
 
 

@@ -32,7 +32,7 @@ def outsider(cluster: Cluster, key: bytes) -> Member:
 
 def waiting(keeper: Member) -> list[dict[str, Any]]:
     """What `status` shows of the hints at *keeper*."""
-    rows: Any = keeper.node.runner.task(HintedHandoff).figures()["hints"]
+    rows: Any = keeper.node.runner.task(HintedHandoff).metrics()["hints"]
     return list(rows)
 
 
@@ -103,10 +103,10 @@ def test_broken_rule_an_answer_for_an_older_state_ends_the_hint(bug: None, *, ke
 @pytest.mark.parametrize(("rule", "kept"), [(None, True), ("confirm-before-flush", False)])
 def test_broken_rule_a_target_that_answers_before_its_flush_and_crashes(bug: None, *, kept: bool) -> None:
     cluster, key, _, target = one_hint()
-    target.flushing = False
+    target.syncing = False
     run_ms(cluster, 1_500)
     cluster.crash(target)
-    target.flushing = True
+    target.syncing = True
     cluster.restart(target)
     run_ms(cluster, 5_000)
     assert (held(target, key) is not None) is kept
@@ -195,7 +195,7 @@ def test_a_crash_of_the_keeper_loses_no_hint_that_was_flushed() -> None:
 
 def test_a_target_in_a_later_round_gets_its_hints_after_the_keeper_has_followed() -> None:
     cluster, key, keeper, target = one_hint()
-    target.node.cluster.replica.raise_round(7)
+    target.node.cluster.replica.raise_epoch(7)
     cluster.run_until(lambda: hints(cluster) == 0, limit_ms=10_000)
     assert held(target, key) is not None
-    assert keeper.node.cluster.replica.round == 7
+    assert keeper.node.cluster.replica.epoch == 7

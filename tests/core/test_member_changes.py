@@ -41,7 +41,7 @@ def hosts(cluster: Cluster) -> int:
 def nothing_moves(cluster: Cluster) -> bool:
     """Whether all are up and no seat is on its way. With fewer hosts than seats some may be served by no target."""
     nodes = [member.node for member in present(cluster)]
-    if any(node.runner.task(TransferReceiver).figures()["moving"] for node in nodes):
+    if any(node.runner.task(TransferReceiver).metrics()["moving"] for node in nodes):
         return False
     still = not any(node.cluster.given or node.cluster.seats.moving for node in nodes)
     return still and all(node.cluster.own.status is Status.UP for node in nodes)
@@ -120,9 +120,9 @@ def test_a_change_of_a_paused_node_is_refused_and_does_not_happen_when_it_goes_o
 def test_a_change_that_was_begun_and_not_answered_is_uncertain(op: Op, fields: tuple[int, ...]) -> None:
     cluster = Cluster(4)
     slow = cluster.members[3]
-    slow.flushing = False
+    slow.syncing = False
     assert ask(cluster, 0, op, "n3", *fields)[2] == "uncertain"
-    slow.flushing = True
+    slow.syncing = True
     cluster.run_until(lambda: (slow.node.cluster.own.status, slow.node.cluster.own.weight) != (Status.UP, 1))
 
 
@@ -265,17 +265,17 @@ def test_a_removal_is_answered_once_most_of_the_others_have_it_on_disk() -> None
     cluster, _ = filled(5)
     kill(cluster, cluster.members[4])
     asked, *others = cluster.members[:4]
-    asked.flushing = False  # until all have given their permits
+    asked.syncing = False  # until all have given their permits
     pipe = cluster.client(0)
     pipe.send([Op.REMOVE, 1, "n4", False])
     cluster.run_until(lambda: knows_removed(asked, "n4"))
     for other in others:
-        other.flushing = False
-    asked.flushing = True
+        other.syncing = False
+    asked.syncing = True
     cluster.run_until(lambda: bool(pipe.received), limit_ms=5_000)
     assert pipe.answers()[0][2] == "uncertain"
     for other in others:
-        other.flushing = True
+        other.syncing = True
     assert ask(cluster, 0, Op.REMOVE, "n4", False)[0] == Op.OK
     for other in others:
         other.store.crash()

@@ -144,7 +144,7 @@ def test_a_link_that_stops_in_the_middle_of_a_record_is_closed_and_another_node_
 def test_a_request_that_a_live_peer_ignores_still_times_out():
     cluster = Cluster(2)
     near, far = cluster.members
-    far.flushing = False
+    far.syncing = False
     far.node.cluster.replica.merge(okey(b"unsynced"), record(10))
     answers, start_ns = Answers(), cluster.now_ns
     near.node.runner.call(peer_of(near, far), Op.ROOTS, [[0]], 2000, answers)

@@ -318,12 +318,12 @@ def test_a_write_is_answered_after_the_flush_in_group_and_at_once_in_interval() 
     quick.send_raw(data)
     assert quick.answers() == answers
     cluster = Cluster(1, replicas=1, r=1, w=1, group=True)
-    cluster.members[0].flushing = False
+    cluster.members[0].syncing = False
     pipe = RedisPipe(cluster.members[0])
     pipe.send_raw(data)
     run_ms(cluster, 500)
     assert pipe.answers() == []
-    cluster.members[0].flushing = True
+    cluster.members[0].syncing = True
     assert pipe.wait(5) == answers
 
 
@@ -362,12 +362,12 @@ def test_a_command_waits_for_one_on_its_key_that_was_passed_on() -> None:
 
 def test_more_than_the_window_waits_and_nothing_is_refused() -> None:
     cluster = Cluster(3)
-    cluster.members[0].flushing = False
+    cluster.members[0].syncing = False
     pipe = RedisPipe(cluster.members[0])
     pipe.send_raw(b"".join(resp.command(b"SET", key, b"v") for key in keys_at_home(pipe.member, 2_000)))
     assert pipe.connection.full
     assert pipe.connection.outstanding == 512
-    cluster.members[0].flushing = True
+    cluster.members[0].syncing = True
     assert pipe.wait(2_000) == ["OK"] * 2_000
     assert not pipe.connection.full
 
@@ -401,14 +401,14 @@ def test_output_that_is_not_taken_keeps_input_back() -> None:
 def test_values_that_are_being_written_keep_input_back() -> None:
     """As long as they are not flushed: some MiB of them, not as many as there are requests allowed."""
     cluster = Cluster(1, replicas=1, r=1, w=1)
-    cluster.members[0].flushing = False
+    cluster.members[0].syncing = False
     pipe = RedisPipe(cluster.members[0])
     value = b"v" * (4 * MIB)
     for number in range(10):
         pipe.send(b"SET" if number % 2 else b"MSET", b"k%d" % number, value)
     assert pipe.connection.full
     assert pipe.connection.outstanding == 4
-    cluster.members[0].flushing = True
+    cluster.members[0].syncing = True
     assert pipe.wait(10) == ["OK"] * 10
     assert not pipe.connection.full
     for command in (b"SET", b"MSET"):

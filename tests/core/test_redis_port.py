@@ -229,11 +229,11 @@ def test_a_change_is_relayed_if_the_node_loses_its_seat_meanwhile(four: Cluster,
     pipe = connect(four)
     if line.startswith("DEL"):
         assert ask(connect(four, 1), f"SET {key} v") == "OK"
-    member.flushing = False  # its promise waits for the disk
+    member.syncing = False  # its promise waits for the disk
     pipe.send(*line.replace("KEY", key).encode().split())
     others = [(peer, seats) for peer, seats in view.seats(partition) if not peer.me]
     view.set_row(partition, others, [], view.orders[partition])
-    member.flushing = True
+    member.syncing = True
     assert pipe.wait(1) == [1]
 
 
@@ -243,10 +243,10 @@ def test_a_lone_node_shows_a_value_only_after_its_fsync() -> None:
     assert ask(writer, "SET k old") == "OK"
     reader.send(b"GET", b"k")
     assert reader.answers() == [b"old"]
-    cluster.members[0].flushing = False
+    cluster.members[0].syncing = False
     writer.send(b"SET", b"k", b"new")
     reader.send(b"GET", b"k")
     run_ms(cluster, 100)
     assert reader.answers() == []
-    cluster.members[0].flushing = True
+    cluster.members[0].syncing = True
     assert reader.wait(1) == [b"new"]

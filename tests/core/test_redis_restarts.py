@@ -112,7 +112,7 @@ def test_a_restart_of_another_node_costs_no_message_but_its_later_crash_disconne
 
 def test_a_stop_does_not_hide_a_lost_message(cluster, monkeypatch):
     listener = subscriber(cluster, 1)
-    monkeypatch.setattr(channels, "UNDER_WAY_MAX", 0)
+    monkeypatch.setattr(channels, "IN_FLIGHT_MAX", 0)
     ask(connect(cluster, 0), "PUBLISH news lost")
     stop(cluster, 0)
     assert (listener.answers(), listener.connection.closing) == ([], True)

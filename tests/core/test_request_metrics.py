@@ -10,13 +10,13 @@ from tests.core.redis import RedisPipe
 from tests.core.stories import holders, keys_of, put
 
 
-def figures(cluster: Cluster, number: int) -> dict[str, Any]:
+def metrics(cluster: Cluster, number: int) -> dict[str, Any]:
     shown: dict[str, Any] = cluster.client(number).ask(Op.STATUS, None)[2]["requests"]
     return shown
 
 
 def counts(cluster: Cluster, number: int) -> dict[str, int]:
-    return {kind: sum(row["buckets"]) for kind, row in figures(cluster, number)["answered"].items()}
+    return {kind: sum(row["buckets"]) for kind, row in metrics(cluster, number)["answered"].items()}
 
 
 def test_each_kind_of_request_is_counted_at_the_node_that_the_client_asked() -> None:
@@ -63,7 +63,7 @@ def test_errors_are_counted_by_code_and_not_as_answered() -> None:
     client.ask(Op.CHANGE, b"n", "set", b"1", bytes(16), {"version": 7})
     client.ask(Op.GET, b"key", {"r": 9})  # refused by the parser
     client.ask(Op.SCAN, {"r": 9})
-    assert figures(cluster, 0)["errors"] == {"conflict": 1, "bad-request": 2}
+    assert metrics(cluster, 0)["errors"] == {"conflict": 1, "bad-request": 2}
     assert sum(counts(cluster, 0).values()) == 0
 
 
@@ -80,7 +80,7 @@ def test_ranges_of_latencies_begin_and_end_where_the_document_says(bucket: int) 
     last = begin_of(bucket + 1) - 1 if bucket < 93 else 2**40
     for took_ns in (begin_of(bucket), last):
         requests.scanned(pipe.connection, requests.now_ns - took_ns)
-    row = figures(cluster, 0)["answered"]["scan"]
+    row = metrics(cluster, 0)["answered"]["scan"]
     assert row["buckets"] == [0] * bucket + [2]
     assert row["total_us"] == (begin_of(bucket) + last) // 1000
 

@@ -340,14 +340,14 @@ def test_a_get_goes_on_to_the_next_replica_and_a_put_only_if_its_client_cannot_r
 def test_in_group_no_answer_leaves_before_the_flush_that_covers_it() -> None:
     cluster = Cluster(3)
     for member in cluster.members:
-        member.flushing = False
+        member.syncing = False
     client = cluster.client(0)
     client.send([Op.PUT, 9, b"k", b"v", None, W1, {}])
     for _ in range(20):
         cluster.step()
     assert client.answers() == []
-    cluster.members[1].flushing = True
-    cluster.members[2].flushing = True
+    cluster.members[1].syncing = True
+    cluster.members[2].syncing = True
     cluster.run_until(lambda: bool(client.received))
     assert client.answers()[0][PUT_RECEIPT][:5] == [2, 2, 2, 0, 2]
 

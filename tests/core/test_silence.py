@@ -114,7 +114,7 @@ def test_no_peer_is_silent_for_what_only_looks_like_it(fault):
     if fault == "short pause":
         pause(cluster, home)
     elif fault == "slow fsync":
-        home.flushing = third.flushing = False
+        home.syncing = third.syncing = False
     elif fault == "own link":
         pause(cluster, home)
         pause(cluster, third)

@@ -22,8 +22,8 @@ class Sleeper:
         self.cluster, self.sleep, self.ticks = member.cluster, Sleep(member.node), 0
         self._tick, self._due_ns = member.node.tick, 0
         member.node.tick = self._turn
-        self._answer, self._heard = member.node.answer_request, False
-        member.node.answer_request = self._hear
+        self._answer, self._heard = member.node.handle_request, False
+        member.node.handle_request = self._hear
 
     def _hear(self, *request: object) -> None:
         self._heard = True

@@ -117,7 +117,7 @@ def test_dw_waits_for_flushes_whatever_the_durability() -> None:
     cluster = Cluster(3, group=False)
     first, *others = holders(cluster, b"k")
     for member in others:
-        member.flushing = False
+        member.syncing = False
     assert pipe(first).ask(Op.PUT, b"k", b"v", None, W1, {})[PUT_RECEIPT][4] == 0
     receipt = pipe(first).ask(Op.PUT, b"k", b"w", None, W2, {"dw": 1, "w": 1})[PUT_RECEIPT]
     assert receipt[4] == 1
@@ -156,12 +156,12 @@ def test_pr_and_pw_count_primaries_alone() -> None:
 def test_a_frame_read_before_a_round_is_refused_and_sent_again_read_anew() -> None:
     cluster = Cluster(3)
     first, second, third = holders(cluster, b"k")
-    second.node.cluster.replica.raise_round(5)
-    third.node.cluster.replica.raise_round(5)
+    second.node.cluster.replica.raise_epoch(5)
+    third.node.cluster.replica.raise_epoch(5)
     before = cluster.now_ns
     answer = pipe(first).ask(Op.PUT, b"k", b"v", None, W1, {"w": 3})
     assert answer[PUT_RECEIPT][:2] == [3, 3]
-    assert first.node.cluster.replica.round == 5
+    assert first.node.cluster.replica.epoch == 5
     assert cluster.now_ns - before < 1_000_000_000
 
 
@@ -169,7 +169,7 @@ def test_a_put_overtaken_while_it_is_sent_again_tells_no_context_of_what_it_did_
     """Found by `dynafast sim --seed 220`: the record is read anew, and its only version is another client's by then."""
     cluster = Cluster(3)
     first, second, third = holders(cluster, b"k")
-    third.node.cluster.replica.raise_round(5)
+    third.node.cluster.replica.raise_epoch(5)
     client, other = pipe(first), pipe(second)
     client.send([Op.PUT, 9, b"k", b"a", None, W1, {"w": 3}])
     cluster.run_until(lambda: stored(second, b"k") is not None)
@@ -199,7 +199,7 @@ def test_hints_are_counted_the_same_after_a_restart() -> None:
         assert pipe(inside[0]).ask(Op.PUT, b"k%d" % number, b"v", None, b"%016d" % number, {})[0] == Op.WRITTEN
     cluster.step()
     before = {member.name: dict(member.node.cluster.replica.hints.pending) for member in cluster.members if member.up}
-    assert sum(count for figures in before.values() for count, _ in figures.values()) > 0
+    assert sum(count for metrics in before.values() for count, _ in metrics.values()) > 0
     for member in [member for member in cluster.members if member.up]:
         cluster.crash(member)
         cluster.restart(member)
@@ -241,11 +241,11 @@ def test_a_relayed_update_is_not_uncertain_if_its_home_stops_while_it_owes_the_r
     home, relay, _ = holders(cluster, b"k")
     other = next(key for key in (b"%d" % number for number in range(100)) if holders(cluster, key)[0] is relay)
     client = pipe(relay)
-    home.flushing = False
+    home.syncing = False
     assert client.ask(Op.PUT, other, b"v", None, bytes(16), {})[0] == Op.WRITTEN  # the home's STORED is in flight
     cluster.enter(home)
     home.node.dismiss()
-    home.flushing = True
+    home.syncing = True
     stamped = {"only": True, "time": relay.node.coordinator.time}
     assert client.ask(Op.PUT, b"k", b"v", None, W1, stamped)[0] == Op.WRITTEN
 

@@ -70,7 +70,7 @@ def test_a_single_node_responds_to_an_apply_whose_agreement_times_out():
     cluster = Cluster(1, replicas=1, r=1, w=1)
     client = cluster.client(0)
     time = client.ask(Op.APPLY, WRITER, [])[2]["time"]
-    cluster.members[0].flushing = False
+    cluster.members[0].syncing = False
     response = client.ask(Op.APPLY, [None, 7, 2, time], [[ATOMIC_PREFIX + b"key", *STATE[1:]]])
     assert response[2]["applied"] == [False]
 

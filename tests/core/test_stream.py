@@ -66,16 +66,16 @@ def begin() -> tuple[ClusterState, Any]:
 
 def test_gc_epoch_is_checked_before_each_slice_and_the_rest_is_asked_for_again() -> None:
     state, steps = begin()
-    old = state.replica.round
+    old = state.replica.epoch
     assert steps.send([old, PAGE, KEYS[1], True, []]) == next(steps) == Rest()
-    state.replica.raise_round(old + 1)
+    state.replica.raise_epoch(old + 1)
     assert next(steps).fields == [0, KEYS[0], old + 1]
     assert [state.replica.read(key) is not None for key in KEYS] == [True, False]
 
 
 def test_donor_that_stays_in_an_earlier_gc_epoch_is_given_up() -> None:
     state, steps = begin()
-    state.replica.raise_round(state.replica.round + 1)
+    state.replica.raise_epoch(state.replica.epoch + 1)
     for _ in range(TRIES_MAX - 1):
         steps.send([0, PAGE, KEYS[1], True, []])
         next(steps)
@@ -86,7 +86,7 @@ def test_donor_that_stays_in_an_earlier_gc_epoch_is_given_up() -> None:
 
 def test_mode_is_checked_before_each_slice() -> None:
     state, steps = begin()
-    steps.send([state.replica.round, PAGE, KEYS[1], True, []])
+    steps.send([state.replica.epoch, PAGE, KEYS[1], True, []])
     next(steps)
     state.replica.take_modes({0: MODE_NONE}, bytes(state.facts.partitions))
     with pytest.raises(RefusedError, match="no longer needs"):
@@ -97,7 +97,7 @@ def test_mode_is_checked_before_each_slice() -> None:
 def test_stream_slows_down_while_compaction_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     state, steps = begin()
     monkeypatch.setattr(type(state.store), "throttled", True)
-    assert isinstance(steps.send([state.replica.round, PAGE, KEYS[1], True, []]), Sleep)
+    assert isinstance(steps.send([state.replica.epoch, PAGE, KEYS[1], True, []]), Sleep)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_progress_estimates_what_is_left_from_what_has_arrived() -> None:
     progress = TransferProgress()
 
     def text(left: float, second: int) -> str | None:
-        return streaming_text({"streaming": progress.figures(left, second * SECOND)})
+        return streaming_text({"streaming": progress.metrics(left, second * SECOND)})
 
     assert text(1000, 0) is None
     for second in range(100):

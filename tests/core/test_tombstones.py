@@ -47,7 +47,7 @@ def in_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def waits(member: Member) -> tuple[int, str | None]:
-    status = member.node.runner.figures()
+    status = member.node.runner.metrics()
     return status["tombstones"]["waiting"] or status["garbage"]["tombstones"], status["tombstones"]["reason"]
 
 
@@ -84,8 +84,8 @@ def test_a_tombstone_goes_on_all_nodes(nodes: int) -> None:
     put_and_delete(cluster)
     assert stored(holders(cluster, b"k")[0], b"k") is not None
     cluster.run_until(lambda: nowhere(cluster), limit_ms=3000)
-    assert len({member.node.cluster.replica.round for member in cluster.members}) == 1
-    assert cluster.members[0].node.cluster.replica.round >= 1
+    assert len({member.node.cluster.replica.epoch for member in cluster.members}) == 1
+    assert cluster.members[0].node.cluster.replica.epoch >= 1
     assert values(pipe(cluster.members[0]).ask(Op.GET, b"k", {})) == []
 
 
@@ -108,11 +108,11 @@ def test_many_tombstones_go_in_a_few_rounds_and_then_all_is_quiet() -> None:
         context = client.ask(Op.PUT, key, b"v", None, b"%016d" % number, {"w": 3})[PUT_CONTEXT]
         assert client.ask(Op.PUT, key, None, context, b"-%015d" % number, {"w": 3})[0] == Op.WRITTEN
     cluster.run_until(lambda: all(nowhere(cluster, key) for key in keys), limit_ms=LONG_MS)
-    number = cluster.members[0].node.cluster.replica.round
+    number = cluster.members[0].node.cluster.replica.epoch
     assert number <= cluster.members[0].node.coordinator.time, "the number is an HLC timestamp"
     cluster.run_until(lambda: all(waits(member)[0] == 0 for member in cluster.members))
     run_ms(cluster, 5000)
-    assert cluster.members[0].node.cluster.replica.round == number
+    assert cluster.members[0].node.cluster.replica.epoch == number
     assert all(member.node.cluster.replica.trees.root(p) == _empty() for member in cluster.members for p in range(16))
 
 
@@ -192,7 +192,7 @@ def test_nothing_goes_while_a_member_is_down_and_status_says_so() -> None:
     first = holders(cluster, b"k")[0]
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{away.name} cannot be reached")
-    assert first.node.cluster.replica.round == 0, "no number is used up in vain"
+    assert first.node.cluster.replica.epoch == 0, "no number is used up in vain"
     status = pipe(first).ask(Op.STATUS, None)[2]
     assert status["tombstones"] == {"waiting": 1, "reason": f"{away.name} cannot be reached"}
     cluster.restart(away)
@@ -303,7 +303,7 @@ def test_nothing_goes_while_views_differ() -> None:
     cluster.pump(first)
     assert link.near is first
     assert getattr(answers[0], "code", None) == "view-differs"
-    assert second.node.cluster.replica.round == 0
+    assert second.node.cluster.replica.epoch == 0
 
 
 def test_a_member_at_that_number_already_does_not_agree_and_the_leader_goes_beyond() -> None:
@@ -311,9 +311,9 @@ def test_a_member_at_that_number_already_does_not_agree_and_the_leader_goes_beyo
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
     ahead = first.node.coordinator.time + (60_000 << 16)
-    second.node.cluster.replica.raise_round(ahead)
+    second.node.cluster.replica.raise_epoch(ahead)
     cluster.run_until(lambda: nowhere(cluster))
-    assert first.node.cluster.replica.round == ahead + 1
+    assert first.node.cluster.replica.epoch == ahead + 1
 
 
 def test_two_leaders_at_once_both_get_their_turn() -> None:
@@ -338,12 +338,12 @@ def test_a_frame_delayed_past_a_reaping_is_refused_and_the_value_stays_away() ->
     assert pipe(first).ask(Op.PUT, b"k", b"v", None, W1, {"w": 3})[0] == Op.WRITTEN
     old = _record(first)
     delete(cluster)
-    late = _store_frame(b"k", old, number=first.node.cluster.replica.round)
+    late = _store_frame(b"k", old, number=first.node.cluster.replica.epoch)
     cluster.run_until(lambda: nowhere(cluster))
     for member in (first, second, third):
         answer = _as_peer(cluster, second if member is first else first, member, late)
         assert answer[CODE] == "stale-round"
-        assert answer[4] == {"round": member.node.cluster.replica.round}
+        assert answer[4] == {"round": member.node.cluster.replica.epoch}
     assert nowhere(cluster)
     assert values(pipe(first).ask(Op.GET, b"k", {"r": 3})) == []
 
@@ -373,13 +373,13 @@ def test_a_put_under_way_while_numbers_rise_is_sent_again_and_counted() -> None:
     first, second, third = holders(cluster, b"k")
     client = pipe(first)
     number = 0
-    before = first.node.cluster.replica.round
+    before = first.node.cluster.replica.epoch
     for number in itertools.count():
         assert client.ask(Op.PUT, b"k", b"v", None, b"%016d" % number, {"w": 3, "overwrite": True})[0] == Op.WRITTEN
         cluster.step()
         if nowhere(cluster, b"gone"):
             break
-    assert first.node.cluster.replica.round > before
+    assert first.node.cluster.replica.epoch > before
     assert number > 10
     assert {_record(member).digest() for member in (first, second, third)} == {_record(first).digest()}
 
@@ -451,7 +451,7 @@ def test_a_replica_that_missed_the_end_of_a_round_is_told_when_it_shows_the_tomb
     assert second.node.runner.task(KeyCollection).reaped(third.node.cluster.own.id, KEY, tombstone)
     assert not second.node.runner.task(KeyCollection).reaped(third.node.cluster.own.id, KEY, records(1)[0])
     cluster.run_until(lambda: nowhere(cluster), limit_ms=500)
-    answer = _as_peer(cluster, third, first, _store_frame(b"k", tombstone, number=third.node.cluster.replica.round))
+    answer = _as_peer(cluster, third, first, _store_frame(b"k", tombstone, number=third.node.cluster.replica.epoch))
     assert answer[CODE] == "reaped"
     assert nowhere(cluster)
 
@@ -509,18 +509,18 @@ def test_an_agreement_leaves_only_after_the_flush() -> None:
     cluster = Cluster(3)
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
-    second.flushing = False
+    second.syncing = False
 
     def has_agreed() -> bool:
-        if second.node.cluster.replica.round > 0:
+        if second.node.cluster.replica.epoch > 0:
             return True
-        second.node.flushed(second.store.sync())  # GC would not begin beside a node whose disk has stalled
+        second.node.synced(second.store.sync())  # GC would not begin beside a node whose disk has stalled
         return False
 
     cluster.run_until(has_agreed)
     run_ms(cluster, 2000)
     assert stored(first, b"k") is not None
-    second.flushing = True
+    second.syncing = True
     cluster.run_until(lambda: nowhere(cluster))
 
 
@@ -543,7 +543,7 @@ def test_broken_rule_confirm_before_flush_answers_at_once() -> None:
     cluster = Cluster(3)
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
-    second.flushing = False
+    second.syncing = False
     cluster.run_until(lambda: stored(first, b"k") is None, limit_ms=3000)
 
 
@@ -565,7 +565,7 @@ def test_malformed_rounds_are_refused(request_: object) -> None:
     first, second = cluster.members
     peer = pipe_of_peer(first, second)
     assert peer.ask(Op.ROUND, request_)[CODE] == "bad-request"
-    assert second.node.cluster.replica.round == 0
+    assert second.node.cluster.replica.epoch == 0
 
 
 @pytest.mark.parametrize("rows", [[[KEY, 1]], [[KEY, 1, [None]]], [[KEY, 1, 3]], [[b"k", 1, None]], [3]])

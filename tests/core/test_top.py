@@ -67,11 +67,11 @@ def test_a_key_with_a_twentieth_of_the_traffic_is_the_hottest():
 def test_a_slow_fsync_is_named(op, nodes):
     cluster = Cluster(nodes)
     for member in cluster.members:
-        member.flushing = False
+        member.syncing = False
     at_home(cluster).send(REQUESTS[op])
     run_ms(cluster, 80)
     for member in cluster.members:
-        member.flushing = True
+        member.syncing = True
     entry = only_entry(cluster)
     assert (entry["op"], entry["key"], longest_wait(entry)) == (op, "k", ("fsync",))
 

@@ -51,11 +51,11 @@ def test_no_seat_moves_to_a_node_whose_record_is_damaged_until_that_is_repaired(
     away = next(member for member in cluster.members if member.name in {one.name for one in holders(cluster, key)})
     cluster.kill(away)
     run_ms(cluster, 10_000)
-    assert joiner.node.cluster.replica.damaged
+    assert joiner.node.cluster.replica.corrupt_keys
     assert not joiner.node.cluster.view.own[partition_of(cluster, key)]
     cluster.restart(away)
     cluster.run_until(lambda: at_rest(cluster))
-    assert not joiner.node.cluster.replica.damaged
+    assert not joiner.node.cluster.replica.corrupt_keys
     assert joiner.node.cluster.own_seats()
 
 

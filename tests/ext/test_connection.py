@@ -443,7 +443,7 @@ def test_an_id_that_is_no_number_is_answered_with_id_0(cluster: Cluster) -> None
 
 def test_more_requests_than_may_wait_are_answered_overloaded() -> None:
     cluster = Cluster(1, partitions=1)
-    cluster.members[0].flushing = False
+    cluster.members[0].syncing = False
     cluster.members[0].node.coordinator.budget.in_flight_min = 2000
     pipe = cluster.client(0)
     for number in range(1100):
@@ -452,7 +452,7 @@ def test_more_requests_than_may_wait_are_answered_overloaded() -> None:
     assert len(refused) == 1100 - 1024
     assert {answer[2] for answer in refused} == {"overloaded"}
     assert all(answer[4]["retry_after_ms"] > 0 for answer in refused)
-    cluster.members[0].flushing = True
+    cluster.members[0].syncing = True
     cluster.step()
     assert len(pipe.answers()) == 1024
 

@@ -257,7 +257,7 @@ def test_a_sweep_continues_past_a_corrupt_record() -> None:
     replica = started(disk)  # or the sweep would find the records in the cache
     sweep(replica, NOW + DAY)
     assert replica.gc.expired == 2
-    assert replica.damaged == {key(0), key(1)}
+    assert replica.corrupt_keys == {key(0), key(1)}
 
 
 def test_the_scrub_finds_bit_rot_a_wrong_leaf_and_what_the_index_lacks_beside_writes() -> None:
@@ -276,7 +276,7 @@ def test_the_scrub_finds_bit_rot_a_wrong_leaf_and_what_the_index_lacks_beside_wr
             counter += 1
             for number in range(10, 100, 7):
                 replica.merge(key(number), value(counter=counter))
-    assert replica.damaged == {key(5)}
+    assert replica.corrupt_keys == {key(5)}
     assert replica.trees.corrected == 1
     sweep(replica, NOW + DAY)
     assert replica.gc.expired == 1

@@ -67,8 +67,8 @@ def test_corrupt_records_are_neither_sent_nor_replaced() -> None:
     disk.damage(key(2))
     reader = read(donor)
     merger = merge(receiver, reader.take())
-    assert (reader.corrupt, donor.damaged) == ([key(1)], {key(1)})
-    assert (merger.corrupt, receiver.damaged, merger.merged) == ([key(2)], {key(2)}, 1)
+    assert (reader.corrupt, donor.corrupt_keys) == ([key(1)], {key(1)})
+    assert (merger.corrupt, receiver.corrupt_keys, merger.merged) == ([key(2)], {key(2)}, 1)
     assert receiver.read(key(1)) is None
 
 

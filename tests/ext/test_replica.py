@@ -89,12 +89,12 @@ class Model:
     held: dict[bytes, Held] = field(default_factory=dict)
     sizes: dict[tuple[bytes, bytes], int] = field(default_factory=dict)  # (target, key) -> size when last counted
     modes: list[int] = field(default_factory=lambda: [MODE_NONE] * PARTITIONS)
-    round: int = 0
-    damaged: set[bytes] = field(default_factory=set)
+    epoch: int = 0
+    corrupt_keys: set[bytes] = field(default_factory=set)
 
     def copy(self) -> "Model":
         held = {key: it.copy() for key, it in self.held.items()}
-        return Model(held, dict(self.sizes), list(self.modes), self.round, set(self.damaged))
+        return Model(held, dict(self.sizes), list(self.modes), self.epoch, set(self.corrupt_keys))
 
     def kept_for(self, target: bytes) -> list[int]:
         sizes = [size for (to, _), size in self.sizes.items() if to == target]
@@ -104,7 +104,7 @@ class Model:
         """What is held for nothing is held no more."""
         if key in self.held and not self.held[key].hints and self.modes[partition_of(key)] == MODE_NONE:
             del self.held[key]
-            self.damaged.discard(key)
+            self.corrupt_keys.discard(key)
 
     def hint(self, key: bytes, target: bytes, *, capped: bool) -> None:
         it = self.held[key]
@@ -123,7 +123,7 @@ class Model:
         for key in [key for key in self.held if partition_of(key) == partition]:
             if not self.held[key].hints:
                 del self.held[key]
-                self.damaged.discard(key)
+                self.corrupt_keys.discard(key)
 
 
 class ReplicaMachine(RuleBasedStateMachine):
@@ -148,7 +148,7 @@ class ReplicaMachine(RuleBasedStateMachine):
         model = self.model
         if node is None and model.modes[partition_of(key)] == MODE_NONE and key not in model.held:
             return  # callers know better
-        if key in model.damaged:
+        if key in model.corrupt_keys:
             with pytest.raises(CorruptRecordError):
                 self.replica.merge(key, state, node)
             return
@@ -172,7 +172,7 @@ class ReplicaMachine(RuleBasedStateMachine):
     @rule(key=keys, right=st.booleans(), trim=st.booleans())
     def reap(self, key: bytes, right: bool, trim: bool) -> None:
         it = self.model.held.get(key)
-        if key in self.model.damaged:
+        if key in self.model.corrupt_keys:
             with pytest.raises(CorruptRecordError):
                 self.replica.gc.reap(key, 1)
             return
@@ -193,7 +193,7 @@ class ReplicaMachine(RuleBasedStateMachine):
     def compare(self, key: bytes, right: bool) -> None:
         it = self.model.held.get(key)
         expected = HOLDS_NOTHING
-        if key in self.model.damaged:
+        if key in self.model.corrupt_keys:
             expected = HOLDS_OTHER
         elif it is not None:
             expected = HOLDS_HINT if it.hints else HOLDS_SAME if right else HOLDS_OTHER
@@ -204,7 +204,7 @@ class ReplicaMachine(RuleBasedStateMachine):
     @rule(key=keys, node=nodes, right=st.booleans())
     def end_hint_if_unchanged(self, key: bytes, node: bytes, right: bool) -> None:
         it = self.model.held.get(key)
-        if key in self.model.damaged:
+        if key in self.model.corrupt_keys:
             with pytest.raises(CorruptRecordError):
                 self.replica.hints.end(node, key, 1)
             return
@@ -216,7 +216,7 @@ class ReplicaMachine(RuleBasedStateMachine):
 
     @rule(key=keys, node=nodes, others=st.lists(nodes, unique=True))
     def rehint(self, key: bytes, node: bytes, others: list[bytes]) -> None:
-        if key in self.model.damaged:
+        if key in self.model.corrupt_keys:
             with pytest.raises(CorruptRecordError):
                 self.replica.hints.redirect(key, node, others)
             return
@@ -240,7 +240,7 @@ class ReplicaMachine(RuleBasedStateMachine):
     @rule(key=keys, node=nodes)
     def add_hint(self, key: bytes, node: bytes) -> None:
         it = self.model.held.get(key)
-        if key in self.model.damaged:
+        if key in self.model.corrupt_keys:
             with pytest.raises(CorruptRecordError):
                 self.replica.add_hint(key, node)
             return
@@ -262,7 +262,7 @@ class ReplicaMachine(RuleBasedStateMachine):
         before = model.modes[partition]
         clear = clear or before == MODE_NONE
         batch = Batch()
-        if not clear and mode == MODE_NONE and any(partition_of(key) == partition for key in model.damaged):
+        if not clear and mode == MODE_NONE and any(partition_of(key) == partition for key in model.corrupt_keys):
             return
         if clear:
             self.replica.put_clearance(batch, partition)
@@ -304,9 +304,9 @@ class ReplicaMachine(RuleBasedStateMachine):
         assert self.replica.trees.corrected == 0
 
     @rule(number=st.integers(0, 10))
-    def raise_round(self, number: int) -> None:
-        self.replica.raise_round(number)
-        self.model.round = max(self.model.round, number)
+    def raise_epoch(self, number: int) -> None:
+        self.replica.raise_epoch(number)
+        self.model.epoch = max(self.model.epoch, number)
 
     # ---- the disk
 
@@ -328,7 +328,7 @@ class ReplicaMachine(RuleBasedStateMachine):
         self.store.reopen()
         self.durable = self.model.copy()
         self.open()
-        if not self.model.damaged:
+        if not self.model.corrupt_keys:
             for partition, mode in enumerate(self.model.modes):
                 assert (self.replica.trees.root(partition) is not None) == (mode != MODE_NONE), (
                     "saved trees are taken over"
@@ -341,20 +341,20 @@ class ReplicaMachine(RuleBasedStateMachine):
         self.durable = self.model.copy()
         self.open()
 
-    @precondition(lambda self: self.model.held and not self.model.damaged)
+    @precondition(lambda self: self.model.held and not self.model.corrupt_keys)
     @rule(data=st.data())
     def damage(self, data: st.DataObject) -> None:
         key = data.draw(st.sampled_from(sorted(self.model.held)))
         self.sync()
         stored = self.store._stored[Family.OBJECTS]  # there is no other way to its bytes
         stored[key] = stored[key][:-1] + bytes([stored[key][-1] ^ 1])
-        self.model.damaged.add(key)
+        self.model.corrupt_keys.add(key)
         self.durable = self.model.copy()
 
-    @precondition(lambda self: self.model.damaged)
+    @precondition(lambda self: self.model.corrupt_keys)
     @rule(state=st.none() | st.sampled_from(STATES))
     def heal(self, state: Record | None) -> None:
-        (key,) = self.model.damaged
+        (key,) = self.model.corrupt_keys
         if state is None:
             self.replica.forget(key)
             del self.model.held[key]
@@ -364,7 +364,7 @@ class ReplicaMachine(RuleBasedStateMachine):
             self.replica.restore(key, state)
             self.model.held[key].record = state
             self.model.held[key].hints.sort()
-        self.model.damaged.clear()
+        self.model.corrupt_keys.clear()
 
     # ---- what is always so
 
@@ -381,11 +381,11 @@ class ReplicaMachine(RuleBasedStateMachine):
 
     @invariant()
     def records_are_those_of_the_model(self) -> None:
-        assert self.replica.round == self.model.round
-        assert self.replica.damaged <= self.model.damaged
+        assert self.replica.epoch == self.model.epoch
+        assert self.replica.corrupt_keys <= self.model.corrupt_keys
         for key in KEYS:
             it = self.model.held.get(key)
-            if key in self.model.damaged:
+            if key in self.model.corrupt_keys:
                 with pytest.raises(CorruptRecordError):
                     self.replica.read(key)
                 continue
@@ -398,7 +398,7 @@ class ReplicaMachine(RuleBasedStateMachine):
         for partition, mode in enumerate(self.model.modes):
             assert self.replica.mode(partition) == mode
             held = sorted(key for key in self.model.held if partition_of(key) == partition)
-            good = [key for key in held if key not in self.model.damaged]
+            good = [key for key in held if key not in self.model.corrupt_keys]
             if mode == MODE_NONE:
                 held = good = []
             assert [key for key, _ in self.replica.scan(partition, b"", 100)] == held
@@ -412,7 +412,7 @@ class ReplicaMachine(RuleBasedStateMachine):
     def tombstones_under_finished_trees_are_indexed(self) -> None:
         indexed = self.replica.gc.index.items()
         for key, it in self.model.held.items():
-            if self.replica.trees.root(partition_of(key)) is not None and key not in self.model.damaged:
+            if self.replica.trees.root(partition_of(key)) is not None and key not in self.model.corrupt_keys:
                 assert it.record.expiry() > 0 or key in indexed
 
     @invariant()
@@ -423,7 +423,7 @@ class ReplicaMachine(RuleBasedStateMachine):
                 assert root is None
                 assert self.replica.trees.level(partition, 0, 0, 1) is None
                 continue
-            if root is None or any(partition_of(key) == partition for key in self.model.damaged):
+            if root is None or any(partition_of(key) == partition for key in self.model.corrupt_keys):
                 continue
             tree = MerkleTree(256)
             for key, it in self.model.held.items():
@@ -524,17 +524,17 @@ def test_a_tombstone_that_a_round_took_away_is_remembered_until_too_many_others_
 def test_a_round_number_that_is_on_its_way_to_the_disk_is_never_lowered() -> None:
     store = MemoryStore()
     kept = Replica(store, partitions=PARTITIONS)
-    kept.write_round(7)
-    assert kept.round == 0
-    kept.raise_round(5)
-    assert kept.round == 5
+    kept.write_epoch(7)
+    assert kept.epoch == 0
+    kept.raise_epoch(5)
+    assert kept.epoch == 5
     store.sync()
     store.crash()
-    assert Replica(store, partitions=PARTITIONS).round == 7
-    kept.take_round(7)
-    assert kept.round == 7
+    assert Replica(store, partitions=PARTITIONS).epoch == 7
+    kept.take_epoch(7)
+    assert kept.epoch == 7
     with pytest.raises(InvariantViolation, match="before it is written"):
-        kept.take_round(8)
+        kept.take_epoch(8)
 
 
 def test_a_leaf_that_is_not_the_sum_of_its_records_is_put_right_when_it_is_read_as_a_whole() -> None:

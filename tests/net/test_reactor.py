@@ -64,7 +64,7 @@ async def test_an_end_that_takes_no_output_is_given_up() -> None:
 
 async def test_a_message_never_meets_a_clock_reading_from_before_a_stall(monkeypatch):
     """A peer's report of its time would seem to be ahead by the stall, and the whole cluster would follow it."""
-    readings, stalls, answer = [], [], Node.answer_request
+    readings, stalls, answer = [], [], Node.handle_request
 
     def stalling(node, *request):
         readings.append(node.runner.now_ns)
@@ -72,7 +72,7 @@ async def test_a_message_never_meets_a_clock_reading_from_before_a_stall(monkeyp
         stalls.append(monotonic_ns())
         return answer(node, *request)
 
-    monkeypatch.setattr(Node, "answer_request", stalling)
+    monkeypatch.setattr(Node, "handle_request", stalling)
     async with serving("reactor") as server:
         clients = [await server.client(), await server.client()]
         readings.clear()

@@ -102,7 +102,7 @@ class Pair:
         if in_multi and (paged or name == b"SPOP"):
             return
         if connection.session.watch is None:
-            self.epoch = replica.round
+            self.epoch = replica.epoch
         ours = self.ours.reply(*words)
         if has_refusal(ours):
             if ours.mark != "-":
@@ -114,7 +114,7 @@ class Pair:
         if paged and ours.mark == "*":
             return  # the difference "order": Redis may return a shorter page
         real = self.real.ask(*words)
-        if name == b"EXEC" and ours != real and not ours.value and replica.round != self.epoch:
+        if name == b"EXEC" and ours != real and not ours.value and replica.epoch != self.epoch:
             raise Diverged("watch")
         if name == b"EXEC" and isinstance(ours.value, list) and isinstance(real.value, list):
             for queued, *both in zip(self.queued, ours.value, real.value, strict=True):

@@ -13,20 +13,20 @@ class Shell:
         self.cluster = cluster
         self.member = member
         self.asked: list[str] = []
-        self.duties = TickLoop(
+        self.tick_loop = TickLoop(
             member.node,
             uniform=lambda low, _high: low,
             interval=interval,
             pump=lambda: self.cluster.pump(self.member),
             dial=lambda _peer, address: self.asked.append(f"dial {address}"),
-            flush=lambda: self.asked.append("flush"),
+            sync=lambda: self.asked.append("flush"),
             ended=lambda why: self.asked.append(f"ended {why}"),
         )
 
     def tick(self, after_ns: int = 0) -> bool:
         self.cluster.now_ns += after_ns
         self.cluster.enter(self.member)
-        return self.duties.tick(self.cluster.now_ns)
+        return self.tick_loop.tick(self.cluster.now_ns)
 
 
 def test_peer_that_is_gone_is_dialled_until_it_is_reached() -> None:
@@ -36,7 +36,7 @@ def test_peer_that_is_gone_is_dialled_until_it_is_reached() -> None:
     shell = Shell(cluster, one)
     assert [shell.tick(), shell.tick()] == [False, False]
     assert shell.asked == ["dial n1"]
-    shell.duties.dialler.failed(two.node.cluster.own.id, cluster.now_ns)
+    shell.tick_loop.dialler.failed(two.node.cluster.own.id, cluster.now_ns)
     shell.tick(1_000_000_000)
     assert shell.asked == ["dial n1"] * 2
 
@@ -47,7 +47,7 @@ def test_peer_that_connects_is_dialled_at_once() -> None:
     cluster.kill(two)
     shell = Shell(cluster, one)
     shell.tick()
-    shell.duties.dialler.failed(two.node.cluster.own.id, cluster.now_ns)
+    shell.tick_loop.dialler.failed(two.node.cluster.own.id, cluster.now_ns)
     shell.tick()
     assert shell.asked == ["dial n1"]
     cluster.restart(two)
@@ -60,7 +60,7 @@ def test_peer_that_connects_is_dialled_at_once() -> None:
 def test_unsynced_writes_are_flushed_in_durability_interval_alone() -> None:
     cluster = Cluster(1, group=False)
     member = cluster.members[0]
-    member.flushing = False
+    member.syncing = False
     assert cluster.client(0).ask(Op.PUT, b"key", b"value", None, bytes(16), {})[0] == Op.WRITTEN
     group, interval = Shell(cluster, member), Shell(cluster, member, interval=SyncInterval())
     group.tick()
@@ -72,10 +72,10 @@ def test_stop_waits_for_requests_under_way_but_not_for_ever() -> None:
     cluster = Cluster(1)
     member = cluster.members[0]
     shell = Shell(cluster, member)
-    member.flushing = False
+    member.syncing = False
     client = cluster.client(0)
     client.send([Op.PUT, 1, b"key", b"value", None, bytes(16), {"timeout": 60_000}])
-    shell.duties.stop(cluster.now_ns)
+    shell.tick_loop.stop(cluster.now_ns)
     assert not shell.tick(DRAIN_NS - 1)
     assert client.answers() == []
     assert not shell.tick(1)
@@ -88,11 +88,11 @@ def test_stop_answers_requests_under_way_and_then_says_that_nothing_more_is_done
     member = cluster.members[0]
     shell = Shell(cluster, member)
     client, late = cluster.client(0), Pipe(member)
-    member.flushing = False
+    member.syncing = False
     client.send([Op.PUT, 1, b"key", b"value", None, bytes(16), {}])
-    shell.duties.stop(cluster.now_ns)
+    shell.tick_loop.stop(cluster.now_ns)
     assert not shell.tick()
-    member.node.flushed(member.store.sync())
+    member.node.synced(member.store.sync())
     assert not shell.tick()
     assert [(op, id) for op, id, *_ in client.answers()] == [(Op.WRITTEN, 1), (Op.ERROR, 0)]
 
@@ -108,8 +108,8 @@ def test_stop_ends_as_soon_as_all_callers_have_closed_their_connections() -> Non
     cluster = Cluster(1)
     shell = Shell(cluster, cluster.members[0])
     client = cluster.client(0)
-    shell.duties.stop(cluster.now_ns)
-    cluster.members[0].node.flushed(cluster.members[0].store.sync())
+    shell.tick_loop.stop(cluster.now_ns)
+    cluster.members[0].node.synced(cluster.members[0].store.sync())
     assert not shell.tick()
     client.connection.drop()
     assert shell.tick()
@@ -120,8 +120,8 @@ def test_node_without_requests_stops_as_soon_as_its_last_change_is_on_disk() -> 
     member = cluster.members[0]
     shell = Shell(cluster, member)
     assert not shell.tick()
-    shell.duties.stop(cluster.now_ns)
-    member.node.flushed(member.store.sync())
+    shell.tick_loop.stop(cluster.now_ns)
+    member.node.synced(member.store.sync())
     assert shell.tick()
 
 

@@ -69,7 +69,7 @@ def test_a_damaged_copy_does_not_count() -> None:
     keep(sim, 1)
     acknowledge(sim)
     key = sim.histories[0].key
-    sim.hosts[1].disk.damage(stored_as(key))
+    sim.hosts[1].disk.corrupt_record(stored_as(key))
     assert not Budget(sim).allows_loss(sim.hosts[0])
 
 
@@ -80,7 +80,7 @@ def test_a_damaged_copy_does_not_count_though_an_older_one_was_synced() -> None:
     keep(sim, 1, sync=False)
     acknowledge(sim)
     key = sim.histories[0].key
-    sim.hosts[1].disk.damage(stored_as(key))
+    sim.hosts[1].disk.corrupt_record(stored_as(key))
     assert not Budget(sim).allows_loss(sim.hosts[0])
 
 

@@ -62,7 +62,7 @@ def test_gc_waits_for_a_minute_and_then_meets_clients():
     reaps = []
 
     def note(reap, *given):
-        reaps.append((sim.world.now, sim.may_go_on() and not sim.is_lull))
+        reaps.append((sim.world.now, sim.may_continue() and not sim.is_lull))
         return reap(*given)
 
     with applied(around(PageCollection, "_reap", note)):

@@ -29,7 +29,7 @@ class Regions:
     def __init__(self, trip_ms: int, gc_wait_ms: int = TIMEOUT_MAX_MS) -> None:
         self.world, self.trip_ms = World(1), trip_ms
         options = draw(self.world, nodes=3, ops=1, faults=())
-        quick = {"latency_us": 100, "jitter_us": 50, "flush_us": 100, "cold": 0.0, "pieces": 0.0}
+        quick = {"latency_us": 100, "jitter_us": 50, "sync_us": 100, "cold": 0.0, "pieces": 0.0}
         habits = replace(options.habits, timeout_ms=5000)
         options = replace(options, replicas=3, r=2, w=2, keys=0, distance_ms=1, habits=habits, **quick)
         options.gc_wait_ms = gc_wait_ms  # by default, GC leaves young tombstones alone as on a server
@@ -78,7 +78,7 @@ class Regions:
         """Raise the GC epoch between two requests, which voids all promises."""
         self.wait(1)
         for host in self.sim.hosts:
-            host.node.cluster.replica.raise_round(self.sim.hosts[0].node.coordinator.time)
+            host.node.cluster.replica.raise_epoch(self.sim.hosts[0].node.coordinator.time)
         self.wait(0.1)
 
 
@@ -204,7 +204,7 @@ def test_collections_are_many_round_trips_apart() -> None:
             OperatorRequest(regions.sim, host, Op.CHANGE, fields, lambda _response: None)
         regions.wait(0.2)
         if number >= 100:
-            epochs.add(host.node.cluster.replica.round)
+            epochs.add(host.node.cluster.replica.epoch)
     assert 2 <= len(epochs) <= 6  # in 100 round trips
 
 

@@ -21,15 +21,15 @@ from dynafast.storage.syncer import Syncer
 FLUSH_S = 30.0
 
 
-def flush(flusher: Syncer) -> int:
+def flush(syncer: Syncer) -> int:
     """Sync in the flusher's thread."""
-    flusher.begin()
-    if select.select([flusher.done], [], [], FLUSH_S)[0] == []:
+    syncer.begin()
+    if select.select([syncer.done], [], [], FLUSH_S)[0] == []:
         raise TimeoutError
-    return flusher.end()
+    return syncer.end()
 
 
-def run(store: RocksStore, flusher: Syncer, command: str, *arguments: Any) -> Any:
+def run(store: RocksStore, syncer: Syncer, command: str, *arguments: Any) -> Any:
     match command, arguments:
         case "put", [key, value]:
             return store.put(key.encode(), value.encode())
@@ -46,9 +46,9 @@ def run(store: RocksStore, flusher: Syncer, command: str, *arguments: Any) -> An
         case "sync", []:
             return store.sync()
         case "flush", []:
-            return flush(flusher)
+            return flush(syncer)
         case "close", []:
-            flusher.close()
+            syncer.close()
             return store.close()
     raise ValueError(command)
 
@@ -71,12 +71,12 @@ def main() -> None:
             try:
                 if command == "open":
                     store = RocksStore(folder, Budget(72 * MIB, 0))  # memtables of 12 MiB, which tests fill
-                    flusher = store.flusher()
+                    syncer = store.syncer()
                     result: Any = [store.boot, store.was_clean]
                 elif command == "flood":
                     flood(store, lines, *arguments)
                 else:
-                    result = run(store, flusher, command, *arguments)
+                    result = run(store, syncer, command, *arguments)
                 answer = ["ok", result]
             except StoreError as error:
                 answer = ["error", type(error).__name__, str(error)]

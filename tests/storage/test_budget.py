@@ -101,7 +101,7 @@ def test_indexes_are_partitioned_once_they_outgrow_the_block_cache(
     assert (
         "index partitions" in str(store._objects.property_value("rocksdb.aggregated-table-properties"))
     ) == partitioned
-    assert store.glance(b"%08d" % 7) == b"value"
+    assert store.peek(b"%08d" % 7) == b"value"
     store.close()
 
 

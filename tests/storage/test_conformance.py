@@ -37,13 +37,13 @@ def test_put_then_get_returns_the_newest_value(store: Store) -> None:
 
 
 def test_a_glance_finds_what_was_just_written_and_nothing_else(store: Store) -> None:
-    assert store.glance(b"key") is None
+    assert store.peek(b"key") is None
     store.put(b"key", b"one")
-    assert store.glance(b"key") == b"one"
+    assert store.peek(b"key") == b"one"
     store.staged[b"key"] = seal(b"key", b"two")
-    assert store.glance(b"key") == b"two"
+    assert store.peek(b"key") == b"two"
     store.commit()
-    assert store.glance(b"key") == b"two"
+    assert store.peek(b"key") == b"two"
 
 
 def test_many_are_read_at_once_in_the_order_asked_for(store: Store) -> None:

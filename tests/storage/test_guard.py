@@ -35,9 +35,9 @@ def store(data):
 
 
 @pytest.fixture
-def flusher(store):
-    with closing(store.flusher()) as flusher:
-        yield flusher
+def syncer(store):
+    with closing(store.syncer()) as syncer:
+        yield syncer
 
 
 def logs(data):
@@ -89,20 +89,20 @@ LOSSES = {
 @pytest.mark.parametrize("threaded", [False, True])
 @pytest.mark.parametrize("size", [1, 100_000], ids=["short", "long"])
 @pytest.mark.parametrize("loss", LOSSES)
-def test_the_writes_of_a_lost_wal_are_saved_before_the_sync_ends(store, flusher, data, loss, size, threaded):
+def test_the_writes_of_a_lost_wal_are_saved_before_the_sync_ends(store, syncer, data, loss, size, threaded):
     store.put(b"filler", os.urandom(size))
     store.sync()
     (log,) = logs(data)
     LOSSES[loss](log)
     for key in (b"late", b"later"):
         sequence = store.put(key, b"3")
-        assert (flush(flusher) if threaded else store.sync()) == sequence
+        assert (flush(syncer) if threaded else store.sync()) == sequence
         check_restart(data, key)
     assert (store.stats()["wal_rescues"], store.refusal) == (1, None)
     assert [log.name in warning for warning in store.warnings()] == [True]
 
 
-@pytest.mark.usefixtures("flusher")
+@pytest.mark.usefixtures("syncer")
 def test_an_idle_store_saves_them_too_and_warns_for_a_while(store, data, monkeypatch):
     os.unlink(*logs(data))
     wait_until(lambda: store.tick() or store.warnings(), "the loss is noticed")
@@ -129,23 +129,23 @@ def test_closing_saves_them(store, data):
     check_restart(data)
 
 
-def test_rocksdbs_own_deletions_are_no_loss(store, flusher, data):
+def test_rocksdbs_own_deletions_are_no_loss(store, syncer, data):
     for step in (store.flush_all, store._reopen, store.flush_all):
         (log,) = logs(data)
         store.put(b"unsynced", b"")
         step()
         wait_until(lambda log=log: not log.exists(), "RocksDB deletes the WAL")
         sequence = store.put(b"late", b"3")
-        assert flush(flusher) == sequence
+        assert flush(syncer) == sequence
     assert (store.stats()["wal_rescues"], store.warnings(), store.refusal) == (0, [], None)
 
 
-def check_withheld(store, flusher, reason):
+def check_withheld(store, syncer, reason):
     """Check that a write in flight is not acknowledged, and that others are refused. Return its sequence number."""
     synced = store.sequence - 1
-    assert flush(flusher) <= synced
-    flusher.begin()
-    assert not select.select([flusher.done], [], [], 0.05)[0]
+    assert flush(syncer) <= synced
+    syncer.begin()
+    assert not select.select([syncer.done], [], [], 0.05)[0]
     assert reason in store.refusal
     assert not store.full
     with pytest.raises(StoreError, match=reason):
@@ -154,49 +154,49 @@ def check_withheld(store, flusher, reason):
     return synced + 1
 
 
-def check_resumed(store, flusher, data, sequence):
+def check_resumed(store, syncer, data, sequence):
     wait_until(lambda: takes_writes(store), "the store takes writes")
-    assert select.select([flusher.done], [], [], 30)[0]
-    assert flusher.end() >= sequence
+    assert select.select([syncer.done], [], [], 30)[0]
+    assert syncer.end() >= sequence
     assert store.refusal is None
     check_restart(data, b"in flight")
 
 
-def test_without_room_for_the_flush_nothing_is_acknowledged_or_reopened(store, flusher, data, monkeypatch):
+def test_without_room_for_the_flush_nothing_is_acknowledged_or_reopened(store, syncer, data, monkeypatch):
     monkeypatch.setattr(guard, "CHECK_S", 0.0)
     with monkeypatch.context() as full:
         full.setattr(guard, "can_open", lambda *_: False)
         os.unlink(*logs(data))
         store.put(b"in flight", b"3")
-        sequence = check_withheld(store, flusher, "only in memory")
+        sequence = check_withheld(store, syncer, "only in memory")
         with pytest.raises(StoreError, match="only in memory"):
             store._reopen()
-    check_resumed(store, flusher, data, sequence)
+    check_resumed(store, syncer, data, sequence)
 
 
 @pytest.mark.parametrize("moved", ["directory", "parent", "CURRENT", "MANIFEST"])
-def test_writes_wait_until_what_was_moved_away_is_back(store, flusher, data, tmp_path, moved):
+def test_writes_wait_until_what_was_moved_away_is_back(store, syncer, data, tmp_path, moved):
     path = {"directory": data, "parent": data.parent}.get(moved) or next(data.glob(f"{moved}*"))
     store.put(b"in flight", b"3")
     path.rename(tmp_path / "away")
-    sequence = check_withheld(store, flusher, f"{moved} file is missing" if moved.isupper() else "was moved")
+    sequence = check_withheld(store, syncer, f"{moved} file is missing" if moved.isupper() else "was moved")
     (tmp_path / "away").rename(path)
-    check_resumed(store, flusher, data, sequence)
+    check_resumed(store, syncer, data, sequence)
 
 
 @pytest.mark.parametrize("copy", [shutil.copy, os.link])
-def test_a_copy_in_the_place_of_the_directory_gets_no_write(store, flusher, data, copy):
+def test_a_copy_in_the_place_of_the_directory_gets_no_write(store, syncer, data, copy):
     data.rename(original := data.with_name("original"))
     shutil.copytree(original, data, copy_function=copy)
     store.put(b"in flight", b"3")
     names = files(data).keys()
-    sequence = check_withheld(store, flusher, "moved or replaced")
+    sequence = check_withheld(store, syncer, "moved or replaced")
     store.reopen_soon()
     store.tick()
     assert files(data).keys() == names
     shutil.rmtree(data)
     original.rename(data)
-    check_resumed(store, flusher, data, sequence)
+    check_resumed(store, syncer, data, sequence)
 
 
 def test_an_idle_store_notices_a_move(store, data, tmp_path):
@@ -220,10 +220,10 @@ def test_closing_leaves_another_directory_at_the_path_alone(data):
         assert store.get(b"key") == b"1"
 
 
-def test_a_link_to_the_same_directory_is_no_move(store, flusher, data, tmp_path):
+def test_a_link_to_the_same_directory_is_no_move(store, syncer, data, tmp_path):
     data.rename(tmp_path / "elsewhere")
     data.symlink_to(tmp_path / "elsewhere")
     sequence = store.put(b"late", b"3")
-    assert flush(flusher) == sequence
+    assert flush(syncer) == sequence
     assert (store.stats()["wal_rescues"], store.warnings(), store.refusal) == (0, [], None)
     check_restart(data, b"late")

@@ -48,7 +48,7 @@ def test_only_a_store_in_use_is_paced(compacting):
     shares = []
     pacing = Pacing(compacting, shares.append)
     pacing.tick(10.0)
-    compacting.glance(b"key")
+    compacting.peek(b"key")
     pacing.tick(11.0)
     pacing.tick(11.0 + IDLE_S)
     compacting.put(b"key", b"value")
@@ -61,7 +61,7 @@ def test_a_burst_of_writes_and_a_requested_compaction_are_not_paced(compacting):
     pacing = Pacing(compacting, shares.append)
     compacting.put(b"large", bytes(20 * MIB))
     pacing.tick(10.0)
-    compacting.glance(b"key")
+    compacting.peek(b"key")
     pacing.tick(30.0)
     compacting.compact()
     pacing.tick(30.1)
@@ -71,7 +71,7 @@ def test_a_burst_of_writes_and_a_requested_compaction_are_not_paced(compacting):
 def test_a_store_that_must_be_reopened_is_not_paced(compacting):
     shares = []
     pacing = Pacing(compacting, shares.append)
-    compacting.glance(b"key")
+    compacting.peek(b"key")
     compacting.failure(Exception("Corruption: block checksum mismatch in 000012.sst"))
     pacing.tick(10.0)
     assert shares == [1]

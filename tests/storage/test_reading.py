@@ -47,7 +47,7 @@ def slow_down(lookup: Lookup, waiting_s: float) -> None:
     disk.waiting_s = waiting_s
     own = lookup.get, lookup.key_may_exist
     lookup.get, lookup.key_may_exist = disk.get, disk.key_may_exist
-    assert any(lookup.glance(b"key") is ON_DISK for _ in range(200))
+    assert any(lookup.peek(b"key") is ON_DISK for _ in range(200))
     lookup.get, lookup.key_may_exist = own
 
 
@@ -55,7 +55,7 @@ def slow_down(lookup: Lookup, waiting_s: float) -> None:
 def test_a_miss_is_one_lookup_unless_it_waits(computing_s: float) -> None:
     disk = Disk()
     disk.computing_s = computing_s
-    assert [disk.lookup.glance(b"key") for _ in range(50)] == [b"key"] * 50
+    assert [disk.lookup.peek(b"key") for _ in range(50)] == [b"key"] * 50
     assert disk.calls == ["get"] * 50
 
 
@@ -65,7 +65,7 @@ def test_a_slow_disk_is_left_to_threads_for_a_while(waiting_s: float) -> None:
     slow_down(disk.lookup, waiting_s)
     assert disk.lookup.waited > 0
     assert disk.lookup.deferred == 1
-    wait_until(lambda: disk.lookup.glance(b"key") == b"key", "the loop reads again")
+    wait_until(lambda: disk.lookup.peek(b"key") == b"key", "the loop reads again")
 
 
 def test_rare_sleeps_without_block_input_are_not_taken_for_a_slow_disk():
@@ -74,7 +74,7 @@ def test_rare_sleeps_without_block_input_are_not_taken_for_a_slow_disk():
     disk = Disk()
     for i in range(2000):
         disk.waiting_s = 0.01 if i % 200 == 0 else 0.0
-        assert disk.lookup.glance(b"key") == b"key"
+        assert disk.lookup.peek(b"key") == b"key"
     assert disk.lookup.waited == 0
 
 
@@ -88,13 +88,13 @@ def test_a_slow_disk_does_not_delay_what_rocksdb_has_in_memory(tmp_path: Path, s
     store = RocksStore(tmp_path)
     store.put(b"fresh", b"value")
     slow_down(store._lookup, 0.2)
-    wait_until(lambda: store.glance(b"%08d" % 0) is not ON_DISK, "the loop reads again")
+    wait_until(lambda: store.peek(b"%08d" % 0) is not ON_DISK, "the loop reads again")
     slow_down(store._lookup, 0.2)  # no outlier this time: threads read for the next 39 s
-    assert store.glance(b"fresh") == b"value"
-    assert store.glance(b"%08d" % 99) is ON_DISK
+    assert store.peek(b"fresh") == b"value"
+    assert store.peek(b"%08d" % 99) is ON_DISK
     assert store.get_many([b"%08d" % 99, b"missing"]) == [b"v" * size, None]
-    assert store.glance(b"%08d" % 99) == (b"v" * size if size < 4096 else ON_DISK)
-    assert_no_leak(lambda i: (store.glance(b"%d" % i), store.glance(b"fresh")), per_turn=2)
+    assert store.peek(b"%08d" % 99) == (b"v" * size if size < 4096 else ON_DISK)
+    assert_no_leak(lambda i: (store.peek(b"%d" % i), store.peek(b"fresh")), per_turn=2)
     store.close()
 
 
@@ -160,12 +160,12 @@ def test_threads_keep_overlapping_reads_only_with_a_free_core_and_only_for_a_whi
     def is_kept(lookup):
         lookup.starved = starved
         lookup.prolong()
-        return lookup.glance(b"key") is ON_DISK
+        return lookup.peek(b"key") is ON_DISK
 
     def after_short_waits():
         lookup = Disk().lookup
         slow_down(lookup, 0.0001)
-        wait_until(lambda: lookup.glance(b"key") == b"key", "the loop reads again")
+        wait_until(lambda: lookup.peek(b"key") == b"key", "the loop reads again")
         kept = is_kept(lookup)
         wait_until(lambda: not is_kept(lookup), "the loop tries the page cache")
         return kept
@@ -192,7 +192,7 @@ def hands_over(*, starved=False, idle=False):
         disk.lookup.starved = starved
         if idle:
             time.sleep(0.0001)
-        if disk.lookup.glance(b"key") is ON_DISK:
+        if disk.lookup.peek(b"key") is ON_DISK:
             return "key_may_exist" not in disk.calls
     return False
 
@@ -205,9 +205,9 @@ def test_threads_take_over_a_fast_disk_only_if_requests_queue_and_a_core_is_free
 
 def test_a_disk_counts_as_slow_once_lookups_keep_waiting():
     disk = Disk()
-    assert (disk.lookup.glance(b"key"), disk.lookup.is_slow) == (b"key", False)
+    assert (disk.lookup.peek(b"key"), disk.lookup.is_slow) == (b"key", False)
     disk.waiting_s = 0.001
-    wait_until(lambda: disk.lookup.glance(b"key") and disk.lookup.is_slow, "the disk counts as slow")
+    wait_until(lambda: disk.lookup.peek(b"key") and disk.lookup.is_slow, "the disk counts as slow")
 
 
 @pytest.mark.parametrize(("reads_per_wait", "is_slow"), [(1, True), (50, True), (200, False)])

@@ -481,7 +481,7 @@ def test_a_glance_leaks_no_memory(tmp_path: Path) -> None:
     """Each put of a new key begins with a glance that finds nothing."""
     store = RocksStore(tmp_path)
     store.put(b"there", b"value")
-    assert_no_leak(lambda i: (store.glance(b"%d" % i), store.glance(b"there")), per_turn=2)
+    assert_no_leak(lambda i: (store.peek(b"%d" % i), store.peek(b"there")), per_turn=2)
     store.close()
 
 
@@ -505,7 +505,7 @@ def test_damage_is_told_for_each_of_many(tmp_path: Path) -> None:
     bad = [key for key, value in zip(keys, found, strict=True) if isinstance(value, CorruptRecordError)]
     assert 0 < len(bad) < len(keys)
     with pytest.raises(CorruptRecordError):
-        store.glance(bad[0])
+        store.peek(bad[0])
     store.close(clean=False)
 
 
@@ -536,7 +536,7 @@ def test_a_store_that_is_closed_under_a_read_says_so(tmp_path: Path) -> None:
 def test_a_commit_and_its_fsync_run_no_python(tmp_path):
     """Only the guard does, once after each file that RocksDB replaces. Opening the store replaces a few."""
     runs = []
-    with closing(RocksStore(tmp_path)) as store, closing(store.flusher()) as flusher:
+    with closing(RocksStore(tmp_path)) as store, closing(store.syncer()) as syncer:
         gc.collect()  # or a finalizer might run meanwhile
         for sequence in range(1, 21):
             store.staged[b"key"] = seal(b"key", b"value")
@@ -544,9 +544,9 @@ def test_a_commit_and_its_fsync_run_no_python(tmp_path):
             sys.setprofile(lambda _frame, event, _argument: runs[-1].add(event))
             try:
                 store.commit()
-                flusher.begin()
-                select.select([flusher.done], [], [], 30)
-                synced = flusher.end()
+                syncer.begin()
+                select.select([syncer.done], [], [], 30)
+                synced = syncer.end()
             finally:
                 sys.setprofile(None)
             assert (synced, store.unsynced_bytes, store.get(b"key")) == (sequence, 0, b"value")

@@ -18,7 +18,7 @@ MEMBERS = [MEMBER | {"name": name, "host": name} for name in NAMES]
 
 def state(**told: dict[str, Any]) -> State:
     """The nodes of *told* answer: with these figures, and what release 0.1 tells."""
-    answers = {name: {"node": name, "members": MEMBERS, **figures} for name, figures in told.items()}
+    answers = {name: {"node": name, "members": MEMBERS, **metrics} for name, metrics in told.items()}
     return State(CLUSTER, MEMBERS, answers, Ring("1", [["n1", "n2", "n3"], ["n2", "n3", "n1"]]))
 
 

@@ -63,10 +63,10 @@ class AtomicCalls(BaseCalls):
         None: the key holds a collection of Redis clients; or, if *collections* are asked for, a string.
         """
         found = yield from self._try_atomic(keys, timeout, collections=collections)
-        for answer in found:
-            if isinstance(answer, DynafastError) and not is_wrong_type(answer):
-                raise answer
-        return [None if isinstance(answer, DynafastError) else answer for answer in found]
+        for response in found:
+            if isinstance(response, DynafastError) and not is_wrong_type(response):
+                raise response
+        return [None if isinstance(response, DynafastError) else response for response in found]
 
     def _try_atomic(
         self, keys: Sequence[bytes], timeout: float | timedelta | None, *, collections: bool = False
@@ -78,12 +78,12 @@ class AtomicCalls(BaseCalls):
         found = yield from self._in_parts(
             self._changing, requests, lambda done: len(self._changed_to(done)[0] or b""), timeout, count=TOGETHER_COUNT
         )
-        return [answer if isinstance(answer, DynafastError) else self._changed_to(answer) for answer in found]
+        return [response if isinstance(response, DynafastError) else self._changed_to(response) for response in found]
 
-    def _changed_to(self, answer: Done) -> list[Any]:
-        match answer.result:
+    def _changed_to(self, response: Done) -> list[Any]:
+        match response.result:
             case [_, version, end, time] if is_uint(version) and is_uint(end) and is_uint(time):
-                return list(answer.result)
+                return list(response.result)
         raise PeerProtocolError("a response to CHANGE must be [result, version, end, time]")
 
 

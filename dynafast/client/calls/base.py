@@ -133,12 +133,12 @@ class BaseCalls(Caller):
             self._renew_limit(timeout)
             size, failed = 1, []
             answers = yield from self._together(begin, [requests[number] for number in some])
-            for number, answer in zip(some, answers, strict=True):
-                found[number] = answer
-                if isinstance(answer, DynafastError):
+            for number, response in zip(some, answers, strict=True):
+                found[number] = response
+                if isinstance(response, DynafastError):
                     failed.append(number)
                 else:
-                    size += size_of(answer)
+                    size += size_of(response)
             if size > TOGETHER_SIZE:
                 waiting = failed + waiting
             count = max(1, min(BATCH_COUNT, len(some) * TOGETHER_SIZE // size))
@@ -147,7 +147,7 @@ class BaseCalls(Caller):
     def _done(self, at: str | None, request: Request, *, effect: bool = False) -> Generator[Step, Any, dict[str, Any]]:
         only = None if at is None else str(parse_address(at.strip().removeprefix(SCHEME)))
         exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, effect=effect, only=only)
-        answer = yield from exchange
-        if not isinstance(answer.result, dict):
+        response = yield from exchange
+        if not isinstance(response.result, dict):
             raise PeerProtocolError("the node's response is not a map")
-        return answer.result
+        return response.result

@@ -350,9 +350,9 @@ def _checked_limit(limit: object) -> int | None:
 
 
 def _raise_first(answers: Iterable[object]) -> None:
-    for answer in answers:
-        if isinstance(answer, DynafastError):
-            raise answer
+    for response in answers:
+        if isinstance(response, DynafastError):
+            raise response
 
 
 def _atomic_rows(rows: list[Any], *, bare: bool) -> list[Any]:

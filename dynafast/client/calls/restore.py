@@ -73,11 +73,11 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         several = {} if replace else {key: versions for key, versions in left.items() if len(versions) > 1}
         if several:
             found = yield from self._get_all(list(several), {}, None)
-            for key, answer in zip(several, found, strict=True):
-                if isinstance(answer, DynafastError):
-                    outcomes[key] = answer
-                elif answer.context is not None:
-                    ids = {version.write_id for version in answer.versions}
+            for key, response in zip(several, found, strict=True):
+                if isinstance(response, DynafastError):
+                    outcomes[key] = response
+                elif response.context is not None:
+                    ids = {version.write_id for version in response.versions}
                     rest = [version for version in left[key] if _restored_id(version) not in ids]
                     if ids and len(rest) == len(left[key]) - len(ids):
                         left[key] = rest
@@ -97,11 +97,11 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 writes.append((PutResult, key, as_value(version.value), None, options, id))
             begun.update(keys)
             self._renew_limit(None)
-            for key, answer in zip(keys, (yield from self._together(self._writing, writes)), strict=True):
-                if isinstance(answer, RefusedError) and answer.code == "conflict":
+            for key, response in zip(keys, (yield from self._together(self._writing, writes)), strict=True):
+                if isinstance(response, RefusedError) and response.code == "conflict":
                     outcomes[key] = "left"  # the cluster has the key, or has deleted it
-                elif isinstance(answer, DynafastError):
-                    outcomes[key] = answer
+                elif isinstance(response, DynafastError):
+                    outcomes[key] = response
         return outcomes
 
     def _restore_atomic(
@@ -140,13 +140,13 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 options["ttl"] = min(max(1, to_ms(version.end - self._core.time)), TTL_MAX_MS)
             asked.append((stored.removeprefix(ATOMIC_PREFIX), "set", version.value, options, drawn.read(16)))
         self._renew_limit(None)
-        for key, answer in zip(wanted, (yield from self._together(self._changing, asked)), strict=True):
-            if not isinstance(answer, DynafastError):
-                result: Any = self._changed_to(answer)[0] if key.startswith(_ATOMIC_RESERVED) else None  # of LOAD
+        for key, response in zip(wanted, (yield from self._together(self._changing, asked)), strict=True):
+            if not isinstance(response, DynafastError):
+                result: Any = self._changed_to(response)[0] if key.startswith(_ATOMIC_RESERVED) else None  # of LOAD
                 refused = isinstance(result, list) and result != ["OK"]
                 outcomes[key] = BadRequestError(str(result[0]).removeprefix("-ERR ")) if refused else "written"
-            elif not isinstance(answer, RefusedError) or answer.code != "conflict":  # else somebody was faster
-                outcomes[key] = answer
+            elif not isinstance(response, RefusedError) or response.code != "conflict":  # else somebody was faster
+                outcomes[key] = response
         return outcomes
 
 

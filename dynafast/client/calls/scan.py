@@ -94,10 +94,10 @@ class ScanCalls(AtomicCalls):
         found: list[bytes] = []
         left: list[Segment] = []
         quorums: list[int] = []
-        for (_, end, ring), answer in zip(segments, answers, strict=True):
-            if isinstance(answer, DynafastError):
-                raise answer
-            keys, cursor, replicas = page_in(answer.result)
+        for (_, end, ring), response in zip(segments, answers, strict=True):
+            if isinstance(response, DynafastError):
+                raise response
+            keys, cursor, replicas = page_in(response.result)
             _checked_keys(keys)
             quorums.append(replicas)
             if ring is None:
@@ -247,9 +247,9 @@ def listed_results(
     return read_listed(rows, GetResult, receipt, resolver)
 
 
-def page_in(answer: object) -> tuple[list[Any], bytes | None, int]:
+def page_in(response: object) -> tuple[list[Any], bytes | None, int]:
     """Return what an answer to SCAN lists, its cursor, and how many replicas have answered."""
-    match answer:
+    match response:
         case {"keys": list(found), "cursor": None | bytes() as cursor, "replicas": replicas} if is_uint(replicas):
             return found, cursor, replicas
     raise PeerProtocolError("a response to SCAN must have keys, a cursor and the number of replicas")

@@ -268,7 +268,7 @@ class Consumer:
             self._deadline.note_progress(core.clock())
 
     def _take_window(self, scan: Scan, window: Window, keys: list[bytes], ticket: Ticket) -> DynafastError | None:
-        if isinstance(ticket.answer, RequestError) and ticket.answer.code == "unknown-op":
+        if isinstance(ticket.response, RequestError) and ticket.response.code == "unknown-op":
             for other in scan.windows:
                 self._requests.end(other)
             if scan.fall_back():

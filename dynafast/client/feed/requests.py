@@ -115,17 +115,17 @@ class Requests:
 
     def response(self, ticket: Ticket) -> dict[str, Any] | DynafastError:
         """Return the response to a request, or why it should be sent again. Raise if that is no use."""
-        answer, address = ticket.answer, ticket.link.address
-        if isinstance(answer, Done):
-            if not isinstance(answer.result, dict):
+        response, address = ticket.response, ticket.link.address
+        if isinstance(response, Done):
+            if not isinstance(response.result, dict):
                 raise PeerProtocolError("a request of the change feed was not answered with a map")
-            return answer.result
-        error = answer or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
+            return response.result
+        error = response or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
         assert isinstance(error, DynafastError)
         if isinstance(error, RequestError) and error.code != "wrong-cluster":
             if error.code == "unknown-op" or meaning(error.code).then is Next.GIVE_UP:
                 raise explained(error, address)
-            if error.code == "unauthenticated" and answer is not None:
+            if error.code == "unauthenticated" and response is not None:
                 self.core.lost(ticket.link, error)  # a new connection presents the current token
         return error
 

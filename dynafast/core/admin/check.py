@@ -22,7 +22,7 @@ from dynafast.protocol import Op, is_uint
 
 TIME_NS = 8_000_000_000  # how long a check may take, of the 10 s that its answer may take
 ABSENT_NS = 2_000_000_000  # how long a check waits for nodes that do not answer, when everything else is clean
-ANSWER_MS = 2_000
+RESPONSE_MS = 2_000
 AGAIN_NS = 250_000_000
 CHECKS_MAX = 16  # at once
 
@@ -114,7 +114,7 @@ class Check:
                 self._failed.add(peer.name)
             self._came()
 
-        self.runner.requests.call(peer, op, fields, timeout_ms=ANSWER_MS, done=done)  # fixed: an operator waits
+        self.runner.requests.call(peer, op, fields, timeout_ms=RESPONSE_MS, done=done)  # fixed: an operator waits
 
     def _saw(self, node: bytes, partitions: list[int], answers: list[tuple[int | None, int]]) -> None:
         for partition, (root, seats) in zip(partitions, answers, strict=True):

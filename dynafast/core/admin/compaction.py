@@ -37,7 +37,7 @@ class Compaction(BackgroundTask):
         """See `BackgroundTask`."""
         return {Op.COMPACT: self._compact}
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         cache = self.cluster.replica.hot
         own = {"hits": cache.hits, "misses": cache.misses, "bytes": cache.size, "capacity": cache.capacity}

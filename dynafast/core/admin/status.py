@@ -119,7 +119,7 @@ class StatusReports(BackgroundTask):
         if options not in (None, {}, {"config": False}, {"config": True}):
             raise BadRequestError("the options of STATUS must be null, or a map with only config (a boolean)")
         facts, members = self.cluster.facts, self._members()
-        answer: dict[str, object] = {
+        response: dict[str, object] = {
             "cluster": {
                 "id": facts.cluster.hex(),
                 "partitions": facts.partitions,
@@ -134,12 +134,12 @@ class StatusReports(BackgroundTask):
             "node": self.cluster.own.name,
             "members": members,
             "former_addresses": self._former_addresses(),
-            "requests": self.runner.requests.shown_figures(),
-            **self.runner.figures(),
+            "requests": self.runner.requests.shown_metrics(),
+            **self.runner.metrics(),
         }
         if options == {"config": True}:
-            answer["config"] = self.runner.settings
-        connection.reply(id, answer)
+            response["config"] = self.runner.settings
+        connection.reply(id, response)
 
     def _access(self) -> list[str]:
         """Return the options for access control that this node runs with, and that a new node therefore needs."""

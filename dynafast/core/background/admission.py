@@ -123,7 +123,7 @@ class Admission:
         return self._common.share
 
     @property
-    def alone(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether the node has next to no requests."""
         return self._controller.is_idle
 
@@ -147,7 +147,7 @@ class Admission:
 
         Smaller pieces are of no use without requests, nor beside so many that they queue behind each other anyway.
         """
-        is_idle = self.alone and self._credited_ns - self._written_ns >= IDLE_NS  # peers send it no writes either
+        is_idle = self.is_idle and self._credited_ns - self._written_ns >= IDLE_NS  # peers send it no writes either
         return count if is_idle or self._load.spare < 1 / 2 else -(-count // SPLIT)
 
     def run(self, piece: Piece, *, awaited: bool = False) -> None:
@@ -192,7 +192,7 @@ class Admission:
         self._common.share = min(self._limit, self._controller.share, max(GUARANTEED, self._load.spare))
         self._update_metrics(now_ns, latencies)
 
-    def figures(self) -> dict[str, int]:
+    def metrics(self) -> dict[str, int]:
         """Return what ``status`` shows of the throttle."""
         return {
             "allowed_percent": round(100 * self.share),

@@ -17,7 +17,7 @@ from dynafast.core.background.runner import BackgroundRunner
 from dynafast.errors import DynafastError, InvariantViolation, RequestError
 from dynafast.protocol import Op
 
-ANSWER_MS = 5_000
+RESPONSE_MS = 5_000
 
 
 class Ask(NamedTuple):
@@ -57,7 +57,7 @@ class Conversations:
         most: how many conversations may run at once.
         urgent: for short conversations that others wait for: their requests are sent at once.
         awaited: for conversations that users wait for: they are throttled, but do not queue behind bulk work.
-        answer_ms: how long a peer has for each response.
+        response_ms: how long a peer has for each response.
     """
 
     def __init__(
@@ -67,13 +67,13 @@ class Conversations:
         *,
         urgent: bool = False,
         awaited: bool = False,
-        answer_ms: int = ANSWER_MS,
+        response_ms: int = RESPONSE_MS,
     ) -> None:
         self._runner = runner
         self._most = most
         self._urgent = urgent
         self._awaited = awaited or urgent
-        self._answer_ms = answer_ms
+        self._response_ms = response_ms
         self._running = 0
         self._sleeping: list[tuple[int, Piece]] = []  # with the time at which to continue
         self._waiting: deque[Piece] = deque()  # for a free conversation
@@ -164,4 +164,4 @@ class Conversations:
         def answered(result: Any, error: DynafastError | None) -> None:
             self._charge(partial(self._resume, conversation, done, result, error))
 
-        self._runner.call(ask.peer, ask.op, ask.fields, self._answer_ms, answered)
+        self._runner.call(ask.peer, ask.op, ask.fields, self._response_ms, answered)

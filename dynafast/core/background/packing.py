@@ -16,14 +16,14 @@ class Packed(NamedTuple):
         round: the round number of this node when the records were read: it travels with them.
         items: (object key, encoded record, digest) of each record that is to be sent.
         absent: the keys under which nothing is stored.
-        damaged: the keys whose record cannot be read.
+        corrupt_keys: the keys whose record cannot be read.
         left: the keys that there was no room for.
     """
 
-    round: int
+    epoch: int
     items: list[tuple[bytes, bytes, int]]
     absent: list[bytes]
-    damaged: list[bytes]
+    corrupt_keys: list[bytes]
     left: Sequence[bytes]
 
     @property
@@ -38,10 +38,10 @@ class Packed(NamedTuple):
 
 def pack(replica: Replica, keys: Sequence[bytes], skips: Callable[[bytes, Record], bool] | None = None) -> Packed:
     """Read the records of *keys* until a message is full. A record for which *skips* says so is left out."""
-    number = replica.round
+    number = replica.epoch
     items: list[tuple[bytes, bytes, int]] = []
     absent: list[bytes] = []
-    damaged: list[bytes] = []
+    corrupt_keys: list[bytes] = []
     size = taken = 0
     for key in keys:
         taken += 1

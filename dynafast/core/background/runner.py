@@ -84,7 +84,7 @@ class BackgroundRunner:
         self._tasks: dict[type[BackgroundTask], BackgroundTask] = {}
         self._ticks: list[Callable[[int], None]] = [self.admission.tick, self.progress.tick]
         self._urgent_ticks: list[Callable[[int], None]] = [self.admission.tick]
-        self._answers: dict[Op, Handler] = {}
+        self._handlers: dict[Op, Handler] = {}
 
     def start(self, kinds: Sequence[type["BackgroundTask"]]) -> None:
         """Create one task of each kind. The tasks get their ticks in the order of *kinds*."""
@@ -94,28 +94,28 @@ class BackgroundRunner:
                 self._ticks.append(task.tick)
             if kind.urgent:
                 self._urgent_ticks.append(task.tick)
-            for op, answer in task.ops().items():
+            for op, response in task.ops().items():
                 bulk = op in BULK_READS or op in BULK_OTHERS
-                self._answers[op] = partial(self._answer_bulk, op, answer) if bulk else answer
+                self._handlers[op] = partial(self._handle_bulk, op, response) if bulk else response
 
-    def _answer_bulk(self, op: Op, answer: Handler, connection: Connection, id: int, fields: list[Any]) -> None:
-        piece = partial(answer, connection, id, fields)
+    def _handle_bulk(self, op: Op, response: Handler, connection: Connection, id: int, fields: list[Any]) -> None:
+        piece = partial(response, connection, id, fields)
         if op in BULK_OTHERS:
             self.admission.absorb(piece)
-        elif self._has_room(connection, id):
-            self.admission.run(partial(self._answer, connection, id, piece), awaited=True)
+        elif self._can_queue(connection, id):
+            self.admission.run(partial(self._handle, connection, id, piece), awaited=True)
 
-    def answer_later(self, connection: Connection, id: int, piece: Piece) -> None:
+    def respond_later(self, connection: Connection, id: int, piece: Piece) -> None:
         """Work on a peer's request in a slice of background work. An error that *piece* raises becomes the response."""
-        if self._has_room(connection, id):
-            self.admission.later(partial(self._answer, connection, id, piece))
+        if self._can_queue(connection, id):
+            self.admission.later(partial(self._handle, connection, id, piece))
 
-    def _has_room(self, connection: Connection, id: int) -> bool:
+    def _can_queue(self, connection: Connection, id: int) -> bool:
         if self.admission.waiting >= WAITING_MAX:
             connection.fail(id, "overloaded", "this node's queue of background work is full")
         return self.admission.waiting < WAITING_MAX
 
-    def _answer(self, connection: Connection, id: int, piece: Piece) -> None:
+    def _handle(self, connection: Connection, id: int, piece: Piece) -> None:
         try:
             piece()
         except PeerProtocolError as error:
@@ -153,25 +153,25 @@ class BackgroundRunner:
         for task in self._tasks.values():
             task.changed(partitions)
 
-    def answering(self, op: Op) -> Handler:
+    def handler_of(self, op: Op) -> Handler:
         """Return the handler of a request. Raises RefusedError if no task has one."""
-        if op not in self._answers:
+        if op not in self._handlers:
             raise RefusedError(f"this node has no handler for {op.name}", code="unknown-op")
-        return self._answers[op]
+        return self._handlers[op]
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """Return what ``status`` shows of admission and of all tasks."""
         rate = round(self.streamed.rate(self.now_ns))
-        figures: dict[str, object] = {
+        metrics: dict[str, object] = {
             "background": {
                 "bytes_per_second": rate,
                 "records_read": self._cluster.replica.records_read,
-                **self.admission.figures(),
+                **self.admission.metrics(),
             }
         }
         for task in self._tasks.values():
-            figures.update(task.figures())
-        return figures
+            metrics.update(task.metrics())
+        return metrics
 
     # ---- what tasks ask for
 
@@ -234,14 +234,14 @@ class BackgroundRunner:
 
         Prefetch(self.requests, keys, run).start()
 
-    def after_flush(self, done: Callable[[], None]) -> None:
+    def after_sync(self, done: Callable[[], None]) -> None:
         """Call *done* once everything written so far is durable."""
-        self.requests.after_flush(done)
+        self.requests.after_sync(done)
 
     def when_synced(self, done: Callable[[], None]) -> None:
-        """Do as `after_flush`, but call *done* at once if the store has nothing to sync."""
+        """Do as `after_sync`, but call *done* at once if the store has nothing to sync."""
         if self._cluster.store.unsynced_bytes:
-            self.after_flush(done)
+            self.after_sync(done)
         else:
             done()
 
@@ -272,6 +272,6 @@ class BackgroundTask:
     def changed(self, partitions: set[int]) -> None:
         """The targets or the owners of these partitions have changed."""
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """Return what ``status`` shows of this task."""
         return {}

@@ -19,7 +19,7 @@ _CLOCK = b"clock"
 _STEADY = b"clock.steady"
 _ENTRY = b"entry/"
 _GIVEN = b"given/"
-_ROUND = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
+_EPOCH = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
 _GRANT = b"grant/"
 _PERMIT = b"permit"
 _PROTECTED = b"protected"
@@ -102,7 +102,7 @@ def save(store: Store, identity: Identity, known: Iterable[Entry], *, number: in
     """Store an identity, the member entries *known* so far, and the round number to start with. The caller syncs."""
     batch = Batch()
     batch.put(Family.META, _IDENTITY, dumps({**identity.facts.to_wire(), "node": identity.node}))
-    batch.put(Family.META, _ROUND, number.to_bytes(8, "big"))
+    batch.put(Family.META, _EPOCH, number.to_bytes(8, "big"))
     put_entries(batch, known)
     store.write(batch)
 
@@ -215,9 +215,9 @@ def load_clock(store: Store) -> tuple[int, int]:
     return time, steady_ms
 
 
-def load_round(store: Store) -> int:
+def load_epoch(store: Store) -> int:
     """Return the round number that the folder remembers; 0 for a new folder."""
-    data = store.read(Family.META, _ROUND)
+    data = store.read(Family.META, _EPOCH)
     return 0 if data is None else int.from_bytes(data, "big")
 
 

@@ -84,7 +84,7 @@ class ClusterState:
         replica: the records that this node holds.
         clock: the clock of this node.
         placing: `dynafast.core.cluster.placement.place`, or a version of it that remembers results.
-        after_flush: calls a function once everything written so far is durable.
+        after_sync: calls a function once everything written so far is durable.
         trace: receives events.
         observer: is told of the changes.
 
@@ -112,7 +112,7 @@ class ClusterState:
         replica: Replica,
         clock: Clock,
         placing: Callable[..., Placement],
-        after_flush: Callable[[Callable[[], None]], None],
+        after_sync: Callable[[Callable[[], None]], None],
         trace: Trace,
         observer: Observer,
     ) -> None:
@@ -124,7 +124,7 @@ class ClusterState:
         self.trace = trace
         self.ended: str | None = None
         self._placing = placing
-        self._after_flush = after_flush
+        self._after_sync = after_sync
         self._observer = observer
         remembered = {entry.id: entry for entry in identity.load_entries(store)}
         self.before = remembered.get(own.id, own)
@@ -156,7 +156,7 @@ class ClusterState:
         self._observer.ended_itself()
         self.trace("node.ended", why=why)
         if why == "removed" and self.save_removal():
-            self._after_flush(lambda: self.trace("removal.saved"))
+            self._after_sync(lambda: self.trace("removal.saved"))
 
     def save_removal(self) -> bool:
         """Write that this node was removed, so that it cannot start again. Return whether the store has taken that."""
@@ -278,7 +278,7 @@ class ClusterState:
         self._write_modes(batch, modes or {})
         self.own, self.given = entry, gifts
         self._rebuild({partition: mode for partition, (mode, _) in (modes or {}).items()})
-        self._after_flush(lambda: self._tell(entry))
+        self._after_sync(lambda: self._tell(entry))
 
     def _check_seats(self, served: list[Seat], gifts: Given, modes: Mapping[int, tuple[int, bytes]]) -> None:
         for seat in served if gifts or modes else ():
@@ -354,17 +354,17 @@ class ClusterState:
         bits = sum(1 << seat for seat in absent)
         return [(Peer(id=id, name=entries[id].name, host=NO_HOST), bits) for id in absent.values()]
 
-    def follow_round(self, number: int) -> None:
+    def follow_epoch(self, number: int) -> None:
         """Raise the round number of this node to that of a peer. The new number counts once it is on the disk."""
-        if number <= max(self._following, self.replica.round) or not self.clock.accepts_epoch(number):
+        if number <= max(self._following, self.replica.epoch) or not self.clock.accepts_epoch(number):
             return
         try:
-            self.replica.write_round(number)
+            self.replica.write_epoch(number)
         except StoreError as error:  # the node that needs the new number asks again
             self.trace("store.refused", what="GC epoch", error=str(error))
             return
         self._following = number
-        self._after_flush(lambda: self.replica.take_round(number))
+        self._after_sync(lambda: self.replica.take_epoch(number))
 
     # ---- partitions
 

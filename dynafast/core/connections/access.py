@@ -26,7 +26,7 @@ class Credentials(Protocol):
     def read(self, token: str) -> Pass:
         """Return what a token stands for. Raises AccessDeniedError if it is not one of this cluster."""
 
-    def is_withdrawn(self, id: str) -> bool:
+    def is_revoked(self, id: str) -> bool:
         """Whether the administrator has withdrawn the token or certificate with that id."""
 
     def is_retired(self, issuer: bytes) -> bool:
@@ -86,7 +86,7 @@ class Access:
         """Whether a token or a certificate has expired or was revoked, or its CA was retired."""
         if given.ends_ms <= now_ms:
             return True
-        return self._keys is not None and (self._keys.is_withdrawn(given.id) or self._keys.is_retired(given.issuer))
+        return self._keys is not None and (self._keys.is_revoked(given.id) or self._keys.is_retired(given.issuer))
 
     def tick(self, now_ms: int) -> None:
         """Take back the rights that have ended. A client gets errors from then on.

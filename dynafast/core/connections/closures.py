@@ -72,6 +72,6 @@ class Closures(BackgroundTask):
         self._unlogged.clear()
         self._period_ends_ns = now_ns + PERIOD_NS
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """Return the counts for ``status``."""
         return {"connections_closed": {limit.label: count for limit, count in self.counts.items()}}

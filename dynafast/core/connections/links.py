@@ -49,7 +49,7 @@ class Links:
         self._cluster, self._runner, self._access = cluster, runner, access
         self.callers: dict[Connection, None] = {}  # the order of a set would differ from run to run
         self._seeds = list(seeds)
-        self._starts = runner.task(Incarnations)
+        self._incarnations = runner.task(Incarnations)
         self._upgrade = runner.task(FormatSwitch)
         self._dialled: set[bytes] = set()  # peers to which this node has opened a connection
         self._inbound: dict[bytes, list[Connection]] = {}  # node -> the connections that it has opened
@@ -67,8 +67,8 @@ class Links:
         """
         cluster, dialled = self._cluster, self._dialled
         peers, entries, own = cluster.peers, cluster.membership.entries, cluster.own
-        if self._starts.last_address is not None:
-            return {} if own.id in dialled else {own.id: self._starts.last_address}
+        if self._incarnations.last_address is not None:
+            return {} if own.id in dialled else {own.id: self._incarnations.last_address}
         lacking = [
             id
             for id in entries
@@ -113,11 +113,11 @@ class Links:
             raise RefusedError("a different node is at this address", code="wrong-node")
         self._upgrade.check_peer(fields)
         if peer.me:  # the last address of this node leads here too
-            self._starts.go_on()
+            self._incarnations.proceed()
             connection.close()
             return
         try:
-            self._starts.check_answer(peer, fields)
+            self._incarnations.check_response(peer, fields)
         except RefusedError:  # the peer may not reach any other node, so this one must tell it that its folder is old
             connection.request(Op.GOSSIP, 1, [{"entries": [cluster.membership.entries[peer.id].to_wire()]}])
             raise
@@ -146,11 +146,11 @@ class Links:
             with suppress(PeerProtocolError):  # malformed entries are ignored
                 cluster.learn([Entry.from_wire(fields) for fields in entries] if isinstance(entries, list) else [])
         if code == "earlier-start":
-            self._starts.keep_listening()
+            self._incarnations.keep_listening()
         elif code not in _ENDS and connection.peer.me:
-            self._starts.go_on()  # another node is at the last address of this one
+            self._incarnations.proceed()  # another node is at the last address of this one
         if code in _ENDS and cluster.ended is None:
-            self._starts.rival = str(details.get("address", "")) if isinstance(details, dict) else ""
+            self._incarnations.rival = str(details.get("address", "")) if isinstance(details, dict) else ""
             cluster.end("left" if cluster.own.status is Status.LEFT else _ENDS[code])
 
     # ---- connections that clients and other nodes open
@@ -220,7 +220,7 @@ class Links:
         if known is not None and not known.member:
             raise RefusedError("this node was removed from the cluster and cannot come back", code="removed")
         self._upgrade.check_peer(fields)
-        if self._starts.check_caller(fields):
+        if self._incarnations.check_caller(fields):
             # Read nothing more that earlier starts of the node have sent: their records may be older than a round that
             # has deleted tombstones since.
             for older in self._inbound.get(id, []):

@@ -49,7 +49,7 @@ from dynafast.errors import (
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
 
 REQUESTS_MAX = 16  # that a node leads at once
-ANSWER_MS = 4000
+RESPONSE_MS = 4000
 FINAL = ("standby", "superseded")  # refusals of one seat that end a request
 
 Done = Callable[[Any, DynafastError | None], None]
@@ -107,7 +107,7 @@ class Applier(BackgroundTask):
                 report = cluster.reports.get(member.id)
                 if report is None or report.keys != 0 or not cluster.knows(cluster.peers[member.id], Op.FENCE):
                     return False
-        return not cluster.store.usage()[0] and not cluster.replica.round
+        return not cluster.store.usage()[0] and not cluster.replica.epoch
 
     def _check_rights(self, connection: Connection, writer: Writer, states: States) -> None:
         if connection.level >= Level.ADMIN and connection.prefix is None:
@@ -150,7 +150,7 @@ class Applier(BackgroundTask):
     def is_late(self, writer: Writer) -> bool:
         """Whether GC may have taken away what would override the request."""
         clock = self.cluster.clock
-        return writer.time < clock.floor(self.cluster.replica.round) or writer.time + AGE_MAX < clock.now()
+        return writer.time < clock.floor(self.cluster.replica.epoch) or writer.time + AGE_MAX < clock.now()
 
     def ask(self, peer: Peer, fields: list[Any], done: Done) -> None:
         """Send LOAD to a node, which may be this one."""
@@ -161,7 +161,7 @@ class Applier(BackgroundTask):
             self.runner.admission.charge(partial(done, result, error), awaited=True)
 
         if not peer.me:
-            self.runner.call(peer, Op.LOAD, fields, ANSWER_MS, heard)
+            self.runner.call(peer, Op.LOAD, fields, RESPONSE_MS, heard)
             return
         try:
             self._load(fields, lambda results: heard(results, None))
@@ -189,24 +189,24 @@ class Applier(BackgroundTask):
         self.cluster.clock.observe(writer.time)
         requests.commit()
         if step not in ("read", "agree") and self._is_stale(epoch):
-            raise RefusedError("garbage collection has run meanwhile", {"round": replica.round}, code="stale-round")
+            raise RefusedError("garbage collection has run meanwhile", {"round": replica.epoch}, code="stale-round")
         if step == "prepare":
-            self.runner.when_synced(partial(done, [replica.round, prepare(requests, *rows)]))
+            self.runner.when_synced(partial(done, [replica.epoch, prepare(requests, *rows)]))
         elif step == "accept":
-            self.runner.after_flush(partial(done, [epoch, accept(requests, *rows)]))
+            self.runner.after_sync(partial(done, [epoch, accept(requests, *rows)]))
         elif step == "read":
-            done([replica.round, [self._read(writer, key, whole=whole) for key, whole in rows]])
+            done([replica.epoch, [self._read(writer, key, whole=whole) for key, whole in rows]])
         elif step == "write":
             results = [[self._seats(key), None] for key, _ in rows]
             merge_records(requests, [row for row, (seats, _) in zip(rows, results, strict=True) if seats])
-            self.runner.after_flush(partial(done, [epoch, results]))
+            self.runner.after_sync(partial(done, [epoch, results]))
         elif step == "agree" and rows:
             self._agree(writer, [(key, seen, *rows_of([row])) for key, (seen, row) in rows], done)
         else:
             raise PeerProtocolError("the step of LOAD must be read, write, agree, prepare or accept")
 
     def _is_stale(self, epoch: int) -> bool:
-        return epoch < self.cluster.replica.round
+        return epoch < self.cluster.replica.epoch
 
     def _seats(self, key: bytes) -> int:
         return self.cluster.view.own[self.cluster.partition_of(key)]
@@ -236,7 +236,7 @@ class Applier(BackgroundTask):
 
         for index, (key, seen, row) in enumerate(rows):
             change = partial(self._change, writer, row, seen)
-            settle(self.runner.requests, key, ANSWER_MS // 2, partial(settled, index), change)
+            settle(self.runner.requests, key, RESPONSE_MS // 2, partial(settled, index), change)
 
     def _change(self, writer: Writer, row: Row, seen: int, held: Register, stamp: int) -> Register:
         """Return the next state of an atomic key, which had the version *seen* in the first step."""
@@ -295,7 +295,7 @@ class _Request:
         """Read the keys."""
         cluster, writer = self._cluster, self._writer
         cluster.clock.observe(writer.time)
-        self._epoch = cluster.replica.round
+        self._epoch = cluster.replica.epoch
         if self._task.is_late(writer) or cluster.clock.is_future(writer.time):
             self._fail(RefusedError("the request took too long to arrive", code="late"))
         else:

@@ -25,7 +25,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies.standby import Votes
 from dynafast.core.feed.polls import RETRY, FeedPolls
-from dynafast.core.feed.reads import ANSWER_MS, SIZE_MAX, FeedReads, State, state_of
+from dynafast.core.feed.reads import RESPONSE_MS, SIZE_MAX, FeedReads, State, state_of
 from dynafast.core.requests.rights import stored_prefixes
 from dynafast.core.requests.scan import PAGE_NS
 from dynafast.core.requests.selection import Selection, select
@@ -93,7 +93,7 @@ class PageReads(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._pages = Conversations(runner, PAGES_MAX, answer_ms=ANSWER_MS, awaited=True)
+        self._pages = Conversations(runner, PAGES_MAX, response_ms=RESPONSE_MS, awaited=True)
         self._matches = Conversations(runner, MATCHES_MAX, awaited=True)
 
     def ops(self) -> Ops:

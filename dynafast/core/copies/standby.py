@@ -24,7 +24,7 @@ from dynafast.protocol import Op
 from dynafast.standby import ClusterRole, Phase
 from dynafast.storage.interface import Batch, Family
 
-ANSWER_MS = 3000
+RESPONSE_MS = 3000
 TELL_NS = 500_000_000  # between two attempts to tell a peer of a new role
 _KEY = b"standby.role"
 
@@ -49,13 +49,13 @@ class Standby(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.STANDBY: self._answer}
+        return {Op.STANDBY: self._handle}
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - any change may matter
         """See `BackgroundTask`."""
         self._majorities = {}
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         role = self.role
         if role.phase == Phase.PRIMARY:
@@ -158,23 +158,23 @@ class Standby(BackgroundTask):
             done(theirs)
 
         if not peer.me:
-            self.runner.call(peer, Op.STANDBY, ["merge", role._asdict()], ANSWER_MS, heard)
+            self.runner.call(peer, Op.STANDBY, ["merge", role._asdict()], RESPONSE_MS, heard)
             return
         try:
             self._merge(role)
         except StoreError:
             done(None)
         else:
-            self.runner.after_flush(partial(done, self.role))
+            self.runner.after_sync(partial(done, self.role))
 
     # ---- requests
 
-    def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """STANDBY [step, role]: see docs/reference/protocol.md."""
         step, role = fields[0], ClusterRole() if fields[1] is None else ClusterRole.from_wire(fields[1])
         if step == "merge" and connection.role == "peer":
             self._merge(role)
-            self.runner.after_flush(partial(connection.reply, id, self.role._asdict()))
+            self.runner.after_sync(partial(connection.reply, id, self.role._asdict()))
         elif self.runner.requests.starting:
             raise RefusedError(f"node {self.cluster.own.name} is starting", code="starting")
         elif step == "admit":

@@ -74,7 +74,7 @@ class FeedLog:
         random64: Callable[[], int],
     ) -> None:
         self._store, self.writer, self.limits = store, writer, limits
-        self._starts = present + before
+        self._incarnations = present + before
         batch = Batch()
         found = self._recover(before)
         if found is None:
@@ -82,7 +82,7 @@ class FeedLog:
             found = start, start
             batch.delete_range(Family.MERKLE, LOG_PREFIX, _END)
         self.floor, writer.head = found
-        batch.put(Family.MERKLE, LOG_PREFIX, self.floor + self._starts)
+        batch.put(Family.MERKLE, LOG_PREFIX, self.floor + self._incarnations)
         store.write(batch)
 
     def _recover(self, before: bytes) -> tuple[bytes, bytes] | None:
@@ -152,7 +152,7 @@ class FeedLog:
         if floor != self.floor:
             batch = Batch(frees_space=True)
             batch.delete_range(Family.MERKLE, LOG_PREFIX + self.floor, LOG_PREFIX + floor + b"\0")
-            batch.put(Family.MERKLE, LOG_PREFIX, floor + self._starts)
+            batch.put(Family.MERKLE, LOG_PREFIX, floor + self._incarnations)
             self._store.write(batch)
             self.floor = floor
 

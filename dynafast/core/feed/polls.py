@@ -70,7 +70,7 @@ class FeedPolls(BackgroundTask):
         """See `BackgroundTask`."""
         self._copies = 0
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         log = self.log
         if log is None:
@@ -157,7 +157,7 @@ class FeedPolls(BackgroundTask):
         if self._synced >= head or not self.cluster.store.unsynced_bytes:
             synced()
         else:
-            self.runner.after_flush(synced)
+            self.runner.after_sync(synced)
 
     def _serve(self, log: FeedLog, poll: _Poll) -> None:
         head = self._synced

@@ -46,7 +46,7 @@ from dynafast.storage.interface import object_key
 
 READS_MAX = 64  # requests at once
 SIZE_MAX = 1024 * 1024  # bytes of values in one message, after which the other keys are left out
-ANSWER_MS = 2000
+RESPONSE_MS = 2000
 
 State = list[Any]  # as STATES returns it
 Votes = dict[int, int]  # host -> the seats that it has stated, as bits
@@ -127,7 +127,7 @@ class FeedReads(BackgroundTask):
             self.runner.admission.charge(partial(done, result, error), awaited=True)
 
         if not peer.me:
-            self.runner.call(peer, op, fields, ANSWER_MS, heard)
+            self.runner.call(peer, op, fields, RESPONSE_MS, heard)
         elif op is Op.SETTLE:
             self._settle(fields[0], lambda states: heard(states, None))
         else:
@@ -137,7 +137,7 @@ class FeedReads(BackgroundTask):
         """Call *done* once all that the store has is durable."""
         self.runner.requests.commit()
         if self.cluster.store.unsynced_bytes:
-            self.runner.after_flush(done)
+            self.runner.after_sync(done)
         else:
             done()
 
@@ -167,7 +167,7 @@ class FeedReads(BackgroundTask):
         """Compare each record with a digest, or merge another into it. Respond once the results are durable."""
         cluster, replica = self.cluster, self.cluster.replica
         if self._is_stale(epoch) and any(isinstance(given, bytes) for _, given in rows):
-            details = {"round": replica.round}
+            details = {"round": replica.epoch}
             done(None, RefusedError("the records were read in an earlier GC epoch", details, code="stale-round"))
             return
         found: list[list[object]] = []
@@ -190,10 +190,10 @@ class FeedReads(BackgroundTask):
             except (StoreError, ValueError):  # a record that cannot be read or written is no response
                 result = False
             found.append([seats, result])
-        self.after_sync(partial(done, [replica.round, found], None))
+        self.after_sync(partial(done, [replica.epoch, found], None))
 
     def _is_stale(self, epoch: int) -> bool:
-        return epoch < self.cluster.replica.round
+        return epoch < self.cluster.replica.epoch
 
     def _on_settle(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """SETTLE [object keys] -> [state or null, ...]."""
@@ -220,7 +220,7 @@ class FeedReads(BackgroundTask):
             if requests.starting or requests.draining or self.cluster.clock.ahead:
                 settled(index, None)
             else:
-                settle(requests, key, ANSWER_MS // 2, partial(settled, index))
+                settle(requests, key, RESPONSE_MS // 2, partial(settled, index))
 
 
 class _Read:
@@ -230,7 +230,7 @@ class _Read:
         self._task, self._cluster, self._done = task, task.cluster, done
         self._replicas = self._cluster.facts.replicas
         self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
-        self._epoch = self._cluster.replica.round  # the lowest in which one of the records was read
+        self._epoch = self._cluster.replica.epoch  # the lowest in which one of the records was read
         self._keys: list[_ReadKey] = []
         self._open: list[_ReadKey] = []  # those for which this phase waits
         self._awaited = 0  # responses in this phase

@@ -18,7 +18,7 @@ from dynafast.errors import BadRequestError, DynafastError, RefusedError, Reques
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import NEW_FORMAT
 
-ANSWER_MS = 3000
+RESPONSE_MS = 3000
 # What a client can ask for -> the rounds in which all members take part.
 ROUNDS = {
     "reserve": ("support-5", "reserve"),
@@ -67,9 +67,9 @@ class FormatSwitch(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.UPGRADE: self._answer}
+        return {Op.UPGRADE: self._handle}
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         return {"format": self.stage.enabled}
 
@@ -109,9 +109,9 @@ class FormatSwitch(BackgroundTask):
             for step, reached in FOLLOW.items():
                 if stage == reached:  # a node that has joined during the switch has missed its rounds
                     peers = self.cluster.linked_peers()
-                    self.runner.call_all(peers, Op.UPGRADE, [step, False], ANSWER_MS, lambda _answered: None)
+                    self.runner.call_all(peers, Op.UPGRADE, [step, False], RESPONSE_MS, lambda _answered: None)
 
-    def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """UPGRADE [step, whether for all members] -> {"stage": that of this node, or the lowest of all}."""
 
         def done(stage: FormatStage | None, error: DynafastError | None) -> None:
@@ -143,7 +143,7 @@ class FormatSwitch(BackgroundTask):
         except StoreError as error:
             done(None, self.cluster.refusal(error))
         else:
-            self.runner.after_flush(lambda: done(self.stage, None))
+            self.runner.after_sync(lambda: done(self.stage, None))
 
     def _round(self, steps: Sequence[str], done: Done) -> None:
         """Have all members do the first of *steps*, and continue with the rest if all have."""
@@ -177,4 +177,4 @@ class FormatSwitch(BackgroundTask):
             elif peer.link is not None and not self.cluster.knows(peer, Op.UPGRADE):
                 heard(entry.name, None, RefusedError(EARLIER))
             else:
-                self.runner.call(peer, Op.UPGRADE, [steps[0], False], ANSWER_MS, partial(answered, entry.name))
+                self.runner.call(peer, Op.UPGRADE, [steps[0], False], RESPONSE_MS, partial(answered, entry.name))

@@ -205,7 +205,7 @@ class AtomicExpiry(BackgroundTask):
     def _check_may_vote(self, epoch: int) -> None:
         if self.runner.requests.starting:
             raise RefusedError("this node has just started, and has not heard from a peer yet", code="starting")
-        if epoch < (own := self.cluster.replica.round):
+        if epoch < (own := self.cluster.replica.epoch):
             raise RefusedError(f"this node is at GC epoch {own}", {"round": own}, code="stale-round")
 
 

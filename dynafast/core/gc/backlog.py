@@ -50,7 +50,7 @@ class Backlog(BackgroundTask):
         """How many records are overdue."""
         return self.tombstones + self.expired + self._last.unswept
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         age_ms = to_ms(max(0, self.cluster.clock.now() - self._last.oldest)) if self.total else 0
         counts = {"tombstones": self.tombstones, "expired": self.expired, "unswept": self._last.unswept}

@@ -31,7 +31,7 @@ from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
 
-FENCES_PER_REST = 12  # tombstones rest for a minute, so fences are five seconds apart,
+BARRIERS_PER_REST = 12  # tombstones rest for a minute, so fences are five seconds apart,
 SPACING_TRIPS = 30  # or this many round trips on a slow network, where a retry is costly
 SPACING_MAX_NS = 30_000_000_000
 PAUSE_NS = 200_000_000  # the least time between two fences; it doubles with each failure,
@@ -66,14 +66,14 @@ class Barriers(BackgroundTask):
     """Begins fences, and takes part in those of other nodes.
 
     Attributes:
-        on_fence: is called with each fence that succeeds, whichever node has begun it.
+        on_barrier: is called with each fence that succeeds, whichever node has begun it.
         problem: why the last one failed, or None.
         healed: how many corrupt records repair has replaced or deleted here. What it puts in their place may be older.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.on_fence: Callable[[Barrier], None] = lambda _fence: None
+        self.on_barrier: Callable[[Barrier], None] = lambda _barrier: None
         self.problem: str | None = None
         self.healed = 0
         self._is_leading = False
@@ -85,7 +85,7 @@ class Barriers(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.GC_FENCE: self._handle_fence, Op.GC_FENCED: self._handle_result}
+        return {Op.GC_FENCE: self._handle_barrier, Op.GC_FENCED: self._handle_result}
 
     def mark(self) -> int:
         """Return a number that changes when this node may have lost a record: by a restart, healing or clearance."""
@@ -103,7 +103,7 @@ class Barriers(BackgroundTask):
         cluster, runner = self.cluster, self.runner
         epoch, view, members = self._next_epoch(newest), epochs.view_hash(cluster), cluster.view.peers
         self._pause()
-        cluster.replica.raise_round(epoch)
+        cluster.replica.raise_epoch(epoch)
         report = self._report()
         self._is_leading = True
         runner.trace("round.begun", number=epoch)
@@ -111,12 +111,12 @@ class Barriers(BackgroundTask):
         for peer in members:
             if not peer.me:
                 runner.call(peer, Op.GC_FENCE, [epoch, view], TIMEOUT_MS, partial(responses.add, peer))
-        runner.after_flush(partial(responses.add, cluster.me, report, None))
+        runner.after_sync(partial(responses.add, cluster.me, report, None))
 
     def _next_epoch(self, newest: int) -> int:
         """Cover what is ripe at other leaders too, but no more: a put that was sent before the epoch is late."""
         replica = self.cluster.replica
-        return max(replica.round + 1, newest, replica.gc.over - from_ms(self.runner.rest_ms))
+        return max(replica.epoch + 1, newest, replica.gc.over - from_ms(self.runner.rest_ms))
 
     def _conclude(self, epoch: int, view: int, responses: Responses) -> None:
         self._is_leading = False
@@ -127,25 +127,25 @@ class Barriers(BackgroundTask):
             self._fail(responses.problem)
         elif view != epochs.view_hash(self.cluster):
             self._fail("the members have changed")
-        elif (fence := _read_fence(epoch, view, reports)) is None:
+        elif (barrier := _read_fence(epoch, view, reports)) is None:
             self._fail("a member has sent a malformed report")
         else:
-            self.runner.trace("round.agreed", number=epoch, busy=len(fence.busy), unclear=len(fence.unclear))
+            self.runner.trace("round.agreed", number=epoch, busy=len(barrier.busy), unclear=len(barrier.unclear))
             others = [peer for peer in responses.results if not peer.me]
             self.runner.call_all(others, Op.GC_FENCED, [epoch, view, reports], TIMEOUT_MS, lambda _count: None)
-            self._succeed(fence)
+            self._passed(barrier)
 
     def _fail(self, problem: str) -> None:
         self.problem, self._failures = problem, min(self._failures + 1, DOUBLINGS_MAX)
         self._pause()
         self.runner.trace("round.failed", reason=problem)
 
-    def _succeed(self, fence: Barrier) -> None:
+    def _passed(self, barrier: Barrier) -> None:
         before_ns, self._trip_ns = self._trip_ns, self.runner.now_ns - self._entered_ns
         trips_ns = SPACING_TRIPS * min(before_ns, self._trip_ns)  # one slow fence may be due to a stall
-        self._spacing_ns = max(self.runner.rest_ms * 1_000_000 // FENCES_PER_REST, min(trips_ns, SPACING_MAX_NS))
+        self._spacing_ns = max(self.runner.rest_ms * 1_000_000 // BARRIERS_PER_REST, min(trips_ns, SPACING_MAX_NS))
         self.problem, self._failures = None, 0
-        self.on_fence(fence)
+        self.on_barrier(barrier)
 
     def _pause(self) -> None:
         random_ns = self.runner.random64() % PAUSE_RANDOM_NS
@@ -153,19 +153,19 @@ class Barriers(BackgroundTask):
 
     # ---- the members
 
-    def _handle_fence(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle_barrier(self, connection: Connection, id: int, fields: list[Any]) -> None:
         epoch, view = fields
         if not (is_uint(epoch) and epoch < 2**63 and is_uint(view)):
             raise PeerProtocolError("GC_FENCE must be [epoch, hash of the view]")
         epochs.enter(self.cluster, epoch, view)
         self._pause()
-        self.runner.after_flush(partial(connection.reply, id, self._report()))
+        self.runner.after_sync(partial(connection.reply, id, self._report()))
 
     def _handle_result(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        if (fence := _read_fence(*fields)) is None:
+        if (barrier := _read_fence(*fields)) is None:
             raise PeerProtocolError("GC_FENCED must be [epoch, hash of the view, [[node, report], ...]]")
         connection.reply(id, None)
-        self._succeed(fence)
+        self._passed(barrier)
 
     def _report(self) -> list[object]:
         self._entered_ns = self.runner.now_ns
@@ -177,7 +177,7 @@ class Barriers(BackgroundTask):
 
     def _corrupt(self) -> set[int]:
         replica = self.cluster.replica
-        return replica.broken.union(map(self.cluster.partition_of, replica.damaged))
+        return replica.corrupt_partitions.union(map(self.cluster.partition_of, replica.corrupt_keys))
 
     def _left_over(self, partitions: list[int]) -> set[int]:
         return {partition for partition in partitions if self.cluster.replica.mode(partition) != MODE_NONE}

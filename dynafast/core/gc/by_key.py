@@ -58,7 +58,7 @@ SPACING_TRIPS = (
 SPACING_MAX_NS = 30_000_000_000  # unless that makes a leader wait longer than this, or with a full collection
 AGAIN_NS = 1_000_000_000
 AGAIN_DOUBLINGS = 5  # a key is retried after 1, 2, 4, ... 32 s, and a failed collection after 0.4, 0.8, ... 6.4 s
-ANSWER_MS = 3_000
+RESPONSE_MS = 3_000
 
 HOLDS_BUSY = 4  # a request for the key is in flight; the other HOLDS_ numbers are those of `GarbageCollector.compare`
 
@@ -130,7 +130,7 @@ class KeyCollection(BackgroundTask):
         super().__init__(cluster, runner)
         self._waiting: dict[bytes, _Waiting] = {}
         self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
-        self._round: _Collection | None = None
+        self._collection: _Collection | None = None
         self._prefetching = False  # whether the members are loading the records of the next collection
         self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
         self._next_round_ns = 0
@@ -144,7 +144,7 @@ class KeyCollection(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.ROUND: self._answer_round, Op.REAP: self._answer_reap, Op.PREFETCH: self._answer_prefetch}
+        return {Op.ROUND: self._handle_round, Op.REAP: self._handle_reap, Op.PREFETCH: self._handle_prefetch}
 
     @property
     def waiting(self) -> int:
@@ -168,10 +168,10 @@ class KeyCollection(BackgroundTask):
             self._tell()
         if self._prefetching:
             return
-        if self._round is not None:
-            if self._round.agreed is not None and now_ns >= self._round.again_ns:
-                self._round.again_ns = now_ns + AGAIN_NS
-                self._reap(self._round)
+        if self._collection is not None:
+            if self._collection.agreed is not None and now_ns >= self._collection.again_ns:
+                self._collection.again_ns = now_ns + AGAIN_NS
+                self._reap(self._collection)
         elif now_ns >= self._next_round_ns and len(self._waiting) >= (
             ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
         ):
@@ -223,7 +223,7 @@ class KeyCollection(BackgroundTask):
         others = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
         asked = [peer for peer in others if keys and cluster.knows(peer, Op.PREFETCH)]
         self._prefetching = True
-        runner.call_all(asked, Op.PREFETCH, [keys], ANSWER_MS, lambda _answered: runner.prefetch(keys, begin))
+        runner.call_all(asked, Op.PREFETCH, [keys], RESPONSE_MS, lambda _answered: runner.prefetch(keys, begin))
 
     def _begin(self, now_ns: int) -> None:
         """Begin a collection of the records that have rested long enough, if every member can be asked."""
@@ -242,16 +242,16 @@ class KeyCollection(BackgroundTask):
         items = [item for item, holds in zip(items, own, strict=True) if holds == HOLDS_SAME]
         if not items:
             return
-        number = max(cluster.replica.round + 1, newest)
-        cluster.replica.raise_round(number)
+        number = max(cluster.replica.epoch + 1, newest)
+        cluster.replica.raise_epoch(number)
         others = [entry.id for entry in cluster.membership.members() if entry.id != cluster.own.id]
         this = _Collection(
             number=number, view=epochs.view_hash(cluster), items=items, members=[cluster.own.id, *others]
         )
         this.answers[cluster.own.id] = bytes([HOLDS_SAME]) * len(items)
-        self._round = this
+        self._collection = this
         runner.trace("round.begun", number=number, keys=len(items))
-        runner.after_flush(lambda: self._ask(this))
+        runner.after_sync(lambda: self._ask(this))
 
     def _due_keys(self, now_ns: int) -> list[bytes]:
         """Return the waiting keys that are due, as many as fit into one collection."""
@@ -297,8 +297,8 @@ class KeyCollection(BackgroundTask):
             "keys": [[item.key, item.digest] for item in this.items],
         }
         for id in this.members[1:]:
-            if self._round is this and this.agreed is None:
-                self.runner.call(self.cluster.peers[id], Op.ROUND, [request], ANSWER_MS, self._heard(this, id))
+            if self._collection is this and this.agreed is None:
+                self.runner.call(self.cluster.peers[id], Op.ROUND, [request], RESPONSE_MS, self._heard(this, id))
         if len(this.members) == 1:
             self._decide(this)
 
@@ -306,7 +306,7 @@ class KeyCollection(BackgroundTask):
         name = self.cluster.peers[id].name
 
         def done(result: Any, error: DynafastError | None) -> None:
-            if self._round is not this or this.agreed is not None:
+            if self._collection is not this or this.agreed is not None:
                 return
             if error is None and isinstance(result, bytes) and len(result) == len(this.items):
                 this.answers[id] = result
@@ -320,7 +320,7 @@ class KeyCollection(BackgroundTask):
 
     def _fail(self, reason: str) -> None:
         """End a collection without a result. The next one comes a little later, and later each time that one fails."""
-        self._round = None
+        self._collection = None
         self._reason = reason
         self._fails = min(self._fails + 1, AGAIN_DOUBLINGS)
         self._pause(PAUSE_NS << self._fails)
@@ -358,8 +358,8 @@ class KeyCollection(BackgroundTask):
         agreed = set(this.agreed)
         this.unreaped = {
             id
-            for id, answer in this.answers.items()
-            if any(holds == HOLDS_SAME and item in agreed for holds, item in zip(answer, this.items, strict=True))
+            for id, response in this.answers.items()
+            if any(holds == HOLDS_SAME and item in agreed for holds, item in zip(response, this.items, strict=True))
         }
         self.runner.trace("round.agreed", number=this.number, keys=len(agreed), of=len(this.items))
         self._reap(this)
@@ -400,7 +400,7 @@ class KeyCollection(BackgroundTask):
             else:
                 this.asked.add(id)
                 fields = [{"keys": [item.to_wire() for item in items]}]
-                self.runner.call(cluster.peers[id], Op.REAP, fields, ANSWER_MS, self._done(this, id))
+                self.runner.call(cluster.peers[id], Op.REAP, fields, RESPONSE_MS, self._done(this, id))
         self._finish(this)
 
     def _done(self, this: _Collection, id: bytes) -> Callable[[Any, DynafastError | None], None]:
@@ -415,11 +415,11 @@ class KeyCollection(BackgroundTask):
         return done
 
     def _finish(self, this: _Collection) -> None:
-        if self._round is not this or this.unreaped:
+        if self._collection is not this or this.unreaped:
             return
         for item in this.agreed or []:
             self._waiting.pop(item.key, None)
-        self._round = None
+        self._collection = None
         self._fails = 0
         self._pause(PAUSE_NS)
 
@@ -428,25 +428,25 @@ class KeyCollection(BackgroundTask):
     def _judge(self, key: bytes, digest: int, busy: set[bytes]) -> int:
         return HOLDS_BUSY if key in busy else self.cluster.replica.gc.compare(key, digest)
 
-    def _answer_prefetch(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle_prefetch(self, connection: Connection, id: int, fields: list[Any]) -> None:
         keys = fields[0]
         if not isinstance(keys, list) or len(keys) > ROUND_KEYS_MAX or not all(map(_is_object_key, keys)):
             raise PeerProtocolError(f"a PREFETCH lists up to {ROUND_KEYS_MAX} object keys")
         self._pause(PAUSE_NS)  # another node is about to lead
         self.runner.prefetch(keys, lambda: connection.reply(id, None))
 
-    def _answer_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
         cluster, runner = self.cluster, self.runner
-        number, view, keys = _read_round(fields[0])
+        number, view, keys = _read_epoch(fields[0])
         epochs.enter(cluster, number, view)
         busy = runner.requests.busy_keys()
-        answer = bytes(self._judge(key, digest, busy) for key, digest in keys)
+        response = bytes(self._judge(key, digest, busy) for key, digest in keys)
         self._pause(PAUSE_NS)  # another node leads now
-        runner.after_flush(lambda: connection.reply(id, answer))
+        runner.after_sync(lambda: connection.reply(id, response))
 
-    def _answer_reap(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle_reap(self, connection: Connection, id: int, fields: list[Any]) -> None:
         self._take_away(_read_reap(fields[0]))
-        self.runner.after_flush(lambda: connection.reply(id, None))
+        self.runner.after_sync(lambda: connection.reply(id, None))
 
     def _take_away(self, items: list[KeyAction]) -> None:
         """Carry out what was agreed. Raises StoreError: a part is not done, and the leader must ask again."""
@@ -466,10 +466,10 @@ class KeyCollection(BackgroundTask):
             peer = self.cluster.peers.get(id)
             if peer is not None and peer.usable:
                 fields = [{"keys": [item.to_wire() for item in items.values()]}]
-                self.runner.call(peer, Op.REAP, fields, ANSWER_MS, lambda _result, _error: None)
+                self.runner.call(peer, Op.REAP, fields, RESPONSE_MS, lambda _result, _error: None)
 
 
-def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
+def _read_epoch(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
     """Return epoch, view and keys with digests of a ROUND. Raises PeerProtocolError."""
     if not isinstance(request, dict):
         raise PeerProtocolError("a ROUND must carry a map")

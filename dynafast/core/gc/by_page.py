@@ -4,7 +4,7 @@ If a tombstone is deleted while an older value is left anywhere, that value come
 
 1. **Verify.** Every owner and target of a key's partition confirms that it has exactly this record. From then on, a
    replica can neither send an older value nor take one in. Other members are not asked.
-2. **Fence.** All members enter a new GC epoch, and rule out the other places of older values (module `fence`).
+2. **Fence.** All members enter a new GC epoch, and rule out the other places of older values (module `barrier`).
 3. **Reap.** The replicas delete those records that are still the same.
 
 The order matters. A replica that verifies only after it has entered the epoch may have sent an older value under that
@@ -60,21 +60,21 @@ class _Verified:
     view: int
     witnesses: list[_Witness] = field(default_factory=list)
 
-    def has_same_replicas(self, fence: Barrier) -> bool:
+    def has_same_replicas(self, barrier: Barrier) -> bool:
         """Whether no seat has moved between the verification and the fence."""
-        return self.view == fence.view
+        return self.view == barrier.view
 
-    def is_intact(self, fence: Barrier) -> bool:
+    def is_intact(self, barrier: Barrier) -> bool:
         """Whether no replica can have lost a tombstone meanwhile, and so have taken an older value in again."""
-        return all(witness.mark == fence.marks.get(witness.id) for witness in self.witnesses)
+        return all(witness.mark == barrier.marks.get(witness.id) for witness in self.witnesses)
 
-    def precedes(self, fence: Barrier) -> bool:
+    def precedes(self, barrier: Barrier) -> bool:
         """Whether every replica has verified before it entered the fence."""
-        return all(witness.epoch < fence.epoch for witness in self.witnesses)
+        return all(witness.epoch < barrier.epoch for witness in self.witnesses)
 
-    def is_covered(self, fence: Barrier) -> bool:
+    def is_covered(self, barrier: Barrier) -> bool:
         """Whether the fence makes the retries of all these writes late. Nothing else could recognise them."""
-        return self.page.newest <= fence.epoch
+        return self.page.newest <= barrier.epoch
 
 
 @dataclass(slots=True)
@@ -92,9 +92,9 @@ class PageCollection(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=True)
-        self._steps, self._fences = runner.task(PageSteps), runner.task(Barriers)
-        self._rounds, self._backlog = runner.task(KeyCollection), runner.task(Backlog)
-        self._fences.on_fence = self._pass_fence
+        self._steps, self._barriers = runner.task(PageSteps), runner.task(Barriers)
+        self._by_key, self._backlog = runner.task(KeyCollection), runner.task(Backlog)
+        self._barriers.on_barrier = self._pass_fence
         self._sealed_ns = 0
         self._verifying = 0
         self._verify_ns = 0  # after a failure: when to verify again
@@ -113,12 +113,12 @@ class PageCollection(BackgroundTask):
     def changed(self, partitions: set[int]) -> None:
         """See `BackgroundTask`."""
         for p in partitions:
-            self.queue.routes[p] = route(epochs.verifiers(self.cluster, p)) if self._rounds.leads(p) else None
+            self.queue.routes[p] = route(epochs.verifiers(self.cluster, p)) if self._by_key.leads(p) else None
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
-        waiting = len(self.queue) + self._rounds.waiting
-        reason = self._hindrance() or self._rounds.reason or self._objection
+        waiting = len(self.queue) + self._by_key.waiting
+        reason = self._hindrance() or self._by_key.reason or self._objection
         return {"tombstones": {"waiting": waiting, "reason": reason if waiting or self._backlog.total else None}}
 
     @property
@@ -142,7 +142,7 @@ class PageCollection(BackgroundTask):
         for reap in self._reaps.values():
             if reap.retry_ns is not None:
                 return f"{next(iter(reap.unconfirmed)).name} has not confirmed the last garbage collection"
-        return epochs.obstacle(self) or self._failure or self._fences.problem
+        return epochs.obstacle(self) or self._failure or self._barriers.problem
 
     def tick(self, now_ns: int) -> None:
         """Take each page as far as it can go."""
@@ -155,22 +155,22 @@ class PageCollection(BackgroundTask):
         if epochs.obstacle(self) is not None:
             return
         if not all(map(self._knows_pages, self.cluster.view.peers)):
-            self._leave_to_rounds()
+            self._collect_by_key()
             return
         self._verify_next()
-        if self._verified and self._fences.is_due(hurry=self.queue.is_crowded):
-            self._fences.begin(max(verified.page.newest for verified in self._verified))
+        if self._verified and self._barriers.is_due(hurry=self.queue.is_crowded):
+            self._barriers.begin(max(verified.page.newest for verified in self._verified))
 
     def _knows_pages(self, peer: Peer) -> bool:
         return peer.me or self.cluster.knows(peer, Op.GC_FENCE)
 
-    def _leave_to_rounds(self) -> None:
+    def _collect_by_key(self) -> None:
         ready = self.queue.ready
         ready.extend(verified.page for verified in self._verified)
-        self._verified, self._failure, self._fences.problem = [], None, None
-        while ready and self._rounds.waiting + len(ready[0].digests) <= by_key.WAITING_MAX:
+        self._verified, self._failure, self._barriers.problem = [], None, None
+        while ready and self._by_key.waiting + len(ready[0].digests) <= by_key.WAITING_MAX:
             for key, digest in ready[0].digests.items():
-                self._rounds.add(key, digest)
+                self._by_key.add(key, digest)
             self.queue.release(ready.popleft())
 
     # ---- the leader verifies
@@ -223,13 +223,13 @@ class PageCollection(BackgroundTask):
 
     # ---- the leader reaps
 
-    def _pass_fence(self, fence: Barrier) -> None:
+    def _pass_fence(self, barrier: Barrier) -> None:
         waiting, self._verified = self._verified, []
         for verified in waiting:
-            if not (verified.has_same_replicas(fence) and verified.is_intact(fence)):
+            if not (verified.has_same_replicas(barrier) and verified.is_intact(barrier)):
                 self.queue.ready.append(verified.page)
-            elif verified.precedes(fence) and verified.is_covered(fence):
-                self._fenced.append((verified, fence))
+            elif verified.precedes(barrier) and verified.is_covered(barrier):
+                self._fenced.append((verified, barrier))
             else:
                 self._verified.append(verified)
         self._reap_next()
@@ -237,22 +237,22 @@ class PageCollection(BackgroundTask):
     def _reap_next(self) -> None:
         for slot in range(WINDOW_PAGES):
             if self._fenced and slot not in self._reaps:
-                verified, fence = self._fenced.popleft()
-                shares = verified.page.shares(self._cleared(verified, fence), self.cluster.replica)
+                verified, barrier = self._fenced.popleft()
+                shares = verified.page.shares(self._cleared(verified, barrier), self.cluster.replica)
                 self._reaps[slot] = _Reap(verified.page, shares)
                 self._ask_to_reap(slot)
 
-    def _cleared(self, verified: _Verified, fence: Barrier) -> list[bytes]:
+    def _cleared(self, verified: _Verified, barrier: Barrier) -> list[bytes]:
         """Return the keys that the fence lets go. Give those of unclear partitions to a round."""
-        keys = fence.without_busy(verified.keys)
+        keys = barrier.without_busy(verified.keys)
         if len(keys) < len(verified.keys):
             self._objection = "a member has a request in flight"
-        if fence.unclear.isdisjoint(verified.page.partitions):
+        if barrier.unclear.isdisjoint(verified.page.partitions):
             return keys
         cleared = []
         for key in keys:
-            if self.cluster.partition_of(key) in fence.unclear:
-                self._rounds.add(key, verified.page.digests[key])
+            if self.cluster.partition_of(key) in barrier.unclear:
+                self._by_key.add(key, verified.page.digests[key])
             else:
                 cleared.append(key)
         return cleared
@@ -284,7 +284,7 @@ class PageCollection(BackgroundTask):
     def _verify(self, _leader: bytes, keys: list[bytes], digests: bytes, view: int) -> list[object]:
         epochs.check_view(self.cluster, view)
         replica = self.cluster.replica
-        return [replica.round, self._fences.mark(), reaping.verify(replica, keys, digests)]
+        return [replica.epoch, self._barriers.mark(), reaping.verify(replica, keys, digests)]
 
     def _reap(self, leader: bytes, keys: list[bytes], digests: bytes, slot: int) -> None:
         if not (is_uint(slot) and slot < WINDOW_PAGES):

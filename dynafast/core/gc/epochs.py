@@ -37,7 +37,7 @@ def check_view(cluster: ClusterState, view: int) -> None:
 
 def check_new(cluster: ClusterState, epoch: int) -> None:
     """Raise RefusedError if this node is at *epoch* already, since it may have sent old values under it."""
-    if epoch <= (own := cluster.replica.round):
+    if epoch <= (own := cluster.replica.epoch):
         raise RefusedError(f"{cluster.own.name} is at GC epoch {own}", {"round": own}, code="stale-round")
 
 
@@ -47,7 +47,7 @@ def enter(cluster: ClusterState, epoch: int, view: int) -> None:
     check_new(cluster, epoch)
     if not cluster.clock.accepts_epoch(epoch):
         raise RefusedError(f"the GC epoch is far ahead of {cluster.own.name}'s clock", code="future-time")
-    cluster.replica.raise_round(epoch)
+    cluster.replica.raise_epoch(epoch)
 
 
 def catch_up(cluster: ClusterState, error: DynafastError | None) -> None:
@@ -55,7 +55,7 @@ def catch_up(cluster: ClusterState, error: DynafastError | None) -> None:
     if isinstance(error, RequestError) and error.code == "stale-round":
         epoch = error.details.get("round")
         if is_uint(epoch) and epoch < 2**63:
-            cluster.follow_round(epoch)
+            cluster.follow_epoch(epoch)
 
 
 def obstacle(task: BackgroundTask) -> str | None:
@@ -92,9 +92,9 @@ def follow_refusal(cluster: ClusterState, error: DynafastError | None, before: i
     number = error.details.get("round")
     if not is_uint(number):
         return 0
-    if number == before and number > cluster.replica.round:
+    if number == before and number > cluster.replica.epoch:
         try:
-            cluster.follow_round(number)
+            cluster.follow_epoch(number)
         except StoreError as refused:  # tried again with the next refusal
             cluster.trace("store.refused", what="round number", error=str(refused))
     return number

@@ -63,7 +63,7 @@ class Sweep(BackgroundTask):
         """Review the candidates soon, since this node may lead their collection now."""
         self._again = self._again or bool(partitions)
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         return {"expired": self.cluster.replica.gc.expired}
 

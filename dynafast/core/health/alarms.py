@@ -88,7 +88,7 @@ class Alarms(BackgroundTask):
         told += self.neighbours + self._overload.warnings()
         return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         return {"refused": self._overload.metrics(self.runner.now_ns)}
 
@@ -119,7 +119,7 @@ class Alarms(BackgroundTask):
         self._note_unreached(now_ns)
         store = self.cluster.store
         if now_ns >= self._overload.due_ns:
-            refused = self.runner.requests.shown_figures()["errors"].get("overloaded", 0)
+            refused = self.runner.requests.shown_metrics()["errors"].get("overloaded", 0)
             self._overload.sample(now_ns, refused, is_disk_behind=store.pauses or store.throttled)
         if (store.full or store.refusal) and now_ns >= self._try_ns:
             self._try_ns = now_ns + TRY_NS

@@ -55,7 +55,7 @@ class Availability(BackgroundTask):
         """See `BackgroundTask`."""
         self._voters = None
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         unwritable = self.runner.task(Alarms).unwritable
         readers = [peer for peer in self.cluster.view.peers if peer.usable]

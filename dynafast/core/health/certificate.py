@@ -10,7 +10,7 @@ from dynafast.wording import CERTIFICATE_WARNING
 
 DAY_MS = 86_400_000
 WARN_MS = 30 * DAY_MS
-REPEAT_NS = DAY_MS * 1_000_000  # of a line in the log
+RETRY_NS = DAY_MS * 1_000_000  # of a line in the log
 
 
 class Certificate(BackgroundTask):
@@ -53,11 +53,11 @@ class Certificate(BackgroundTask):
             return
         for warning in self.warnings():
             if warning != self._logged[0] or now_ns >= self._logged[1]:
-                self._logged = warning, now_ns + REPEAT_NS
+                self._logged = warning, now_ns + RETRY_NS
                 days = (self.validity.ends_ms - self.cluster.clock.system_ms) // DAY_MS
                 self.runner.trace("keys.expire", days=days, hint=warning)
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """Return for ``status`` in how many seconds the certificate expires."""
         if self.validity is None:
             return {}

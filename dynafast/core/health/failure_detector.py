@@ -43,7 +43,7 @@ STALL_NS = 1_000_000_000  # a peer whose flush takes longer is suspected
 HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and made anew
 HELLO_NS = 3_000_000_000  # so is a connection on which the hello is not answered for this long
 PAUSE_NS = 350_000_000  # longer than an idle node sleeps: if this node had no tick for so long, it was away itself
-ANSWER_MS = 10_000  # longer than `HOPELESS_NS`
+RESPONSE_MS = 10_000  # longer than `HOPELESS_NS`
 
 MUTE = "it accepts connections, but does not respond"
 
@@ -209,18 +209,18 @@ class FailureDetector(BackgroundTask):
             self.runner.task(HintReports).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
-        self.runner.call(watch.peer, Op.PING, [], ANSWER_MS, done)
+        self.runner.call(watch.peer, Op.PING, [], RESPONSE_MS, done)
 
     def _ping(self, connection: Connection, id: int, _fields: list[Any]) -> None:
         """Answer a heartbeat with the size of this node's store; tell peers also what their background tasks need."""
         keys, size = self.cluster.store.usage()
-        answer: dict[str, object] = {"keys": keys, "bytes": size}
+        response: dict[str, object] = {"keys": keys, "bytes": size}
         if connection.role == "peer":
-            if self._stalled_since_ns == 0 and self.runner.requests.flush_wanted:
+            if self._stalled_since_ns == 0 and self.runner.requests.sync_wanted:
                 self._stalled_since_ns = self.runner.now_ns
-                self.runner.after_flush(self._flushed)
+                self.runner.after_sync(self._synced)
             stalled_ns = self.runner.now_ns - self._stalled_since_ns if self._stalled_since_ns else 0
-            answer |= {
+            response |= {
                 "sequence": self.cluster.replica.journal.last,
                 "stalled_ms": stalled_ns // 1_000_000,
                 "warnings": self.runner.task(Alarms).sentences(),
@@ -230,11 +230,11 @@ class FailureDetector(BackgroundTask):
                 "settled": self.runner.task(Doubt).is_settled(),
                 **self.runner.task(Timekeeper).report(to_peer=True),
             }
-            if not answer["settled"]:
-                answer["hinted"] = sorted(self.cluster.replica.hints.pending)
+            if not response["settled"]:
+                response["hinted"] = sorted(self.cluster.replica.hints.pending)
             if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
-                answer["pause_gc"] = True
-        connection.reply(id, answer)
+                response["pause_gc"] = True
+        connection.reply(id, response)
 
-    def _flushed(self) -> None:
+    def _synced(self) -> None:
         self._stalled_since_ns = 0

@@ -12,6 +12,6 @@ class LogLosses(BackgroundTask):
 
     lines = 0
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """Return the count for ``status``."""
         return {"log_lines_lost": self.lines}

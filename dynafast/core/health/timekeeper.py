@@ -80,7 +80,7 @@ class Timekeeper(BackgroundTask):
         self._settled_ms: int | None = None  # steady time minus monotonic time, without the latest steps
         self._lead_ms = 0  # how far this node is ahead, under rule 4
         self._problem: str | None = None  # the key in `_WARNINGS` that was logged last
-        self._clock.known_epoch = cluster.replica.round
+        self._clock.known_epoch = cluster.replica.epoch
         self.changed(set())
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
@@ -96,7 +96,7 @@ class Timekeeper(BackgroundTask):
         """Return the fields about time in this node's HELLO, and in its responses to heartbeats."""
         self._check_gap()
         clock = self._clock
-        own = [clock.steady_ms, clock.system_ms, clock.verified, self.cluster.replica.round]
+        own = [clock.steady_ms, clock.system_ms, clock.verified, self.cluster.replica.epoch]
         return {"time": 0 if clock.ahead else clock.now(), **({"clock": own} if to_peer else {})}
 
     def hear(self, peer: Peer, fields: dict[Any, Any], requested_ns: int) -> None:
@@ -237,7 +237,7 @@ class Timekeeper(BackgroundTask):
             else:
                 self.runner.trace("clock.wrong", problem=self.warnings()[0])
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         clock = self._clock
         offset_ms = clock.system_ms - clock.steady_ms

@@ -23,7 +23,7 @@ from dynafast.storage.interface import Batch
 PERIOD_NS = 1_000_000_000
 QUICK_PERIOD_NS = 50_000_000  # after news, for `QUICK_ROUNDS` exchanges
 QUICK_ROUNDS = 6
-ANSWER_MS = 3_000
+RESPONSE_MS = 3_000
 TELL_MS = 1_000  # for a peer to confirm a removal
 
 
@@ -38,14 +38,14 @@ class Gossip(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.GOSSIP: self._answer}
+        return {Op.GOSSIP: self._handle}
 
-    def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        answer = self.receive(fields[0])
-        if answer:
-            connection.reply(id, answer)
+    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        response = self.receive(fields[0])
+        if response:
+            connection.reply(id, response)
         else:  # a node that tells of a removal counts the peers that have it on disk
-            self.runner.after_flush(lambda: connection.reply(id, answer))
+            self.runner.after_sync(lambda: connection.reply(id, response))
 
     def hurry(self) -> None:
         """Make the next exchanges quick, since there is news. Further news until the first of them travels with it."""
@@ -106,7 +106,7 @@ class Gossip(BackgroundTask):
         peer = self.cluster.peers.get(asker)
         if peer is not None:
             entries = [entry.to_wire() for entry in lacking]
-            self.runner.call(peer, Op.GOSSIP, [{"entries": entries}], ANSWER_MS, lambda _result, _error: None)
+            self.runner.call(peer, Op.GOSSIP, [{"entries": entries}], RESPONSE_MS, lambda _result, _error: None)
         raise RefusedError(f"{lacking[0].name} was removed, and the caller does not know that yet", code="view-differs")
 
     def ask_everybody(self, done: Callable[[], None]) -> None:
@@ -136,7 +136,7 @@ class Gossip(BackgroundTask):
             self.cluster.learn([removed])
             self.tell_removed(removed, done)
 
-        self.runner.after_flush(durable)
+        self.runner.after_sync(durable)
 
     def tell_removed(self, removed: Entry, done: Callable[[bool], None]) -> None:
         """Tell all members that can be reached of a removal, since this node may be lost next.
@@ -160,7 +160,7 @@ class Gossip(BackgroundTask):
                 self._exchange(peer)
 
         # Earlier releases take this for an empty delivery of entries. Their response lacks "same".
-        self.runner.call(peer, Op.GOSSIP, [{"hash": self.cluster.membership.hash, "entries": []}], ANSWER_MS, done)
+        self.runner.call(peer, Op.GOSSIP, [{"hash": self.cluster.membership.hash, "entries": []}], RESPONSE_MS, done)
 
     def _exchange(self, peer: Peer, then: Callable[[], None] = lambda: None) -> None:
         def done(result: Any, error: DynafastError | None) -> None:
@@ -181,11 +181,11 @@ class Gossip(BackgroundTask):
                 if isinstance(id, bytes) and id in self.cluster.membership.entries
             ]
             if wanted:
-                self.runner.call(peer, Op.GOSSIP, [{"entries": wanted}], ANSWER_MS, lambda _result, _error: None)
+                self.runner.call(peer, Op.GOSSIP, [{"entries": wanted}], RESPONSE_MS, lambda _result, _error: None)
 
         membership = self.cluster.membership
         message = {"digests": membership.digests(), "removed": membership.removed_hash}
-        self.runner.call(peer, Op.GOSSIP, [message], ANSWER_MS, done)
+        self.runner.call(peer, Op.GOSSIP, [message], RESPONSE_MS, done)
 
     def _take(self, entries: object) -> bool:
         if not isinstance(entries, list):

@@ -32,7 +32,7 @@ TOLD_MAX = 1024  # versions of this node's entry that are remembered
 LISTEN_NS = 2_000_000_000  # a start waits this long for what other nodes know of it, then serves without
 CALL_NS = 5_000_000_000  # before that, a start at a new address calls at the last one for this long
 CALL_ALONE_NS = 500_000_000  # the same in a cluster of one, where no other node could take a copy for the node
-ANSWER_MS = 1_000
+RESPONSE_MS = 1_000
 
 
 class Incarnations(BackgroundTask):
@@ -81,10 +81,10 @@ class Incarnations(BackgroundTask):
             if self.last_address is not None:
                 self._until_ns = now_ns + (CALL_ALONE_NS if self._alone else CALL_NS)
         if now_ns >= self._until_ns and self.last_address is not None:
-            self.go_on()
+            self.proceed()
         return now_ns >= self._until_ns
 
-    def go_on(self) -> None:
+    def proceed(self) -> None:
         """No other start of this node runs at its last address: turn to the other nodes."""
         self.last_address = None
         self.keep_listening()
@@ -113,9 +113,9 @@ class Incarnations(BackgroundTask):
 
         def tell() -> None:
             for peer in peers:
-                runner.call(peer, Op.GOSSIP, [{"entries": [cluster.own.to_wire()]}], ANSWER_MS, told)
+                runner.call(peer, Op.GOSSIP, [{"entries": [cluster.own.to_wire()]}], RESPONSE_MS, told)
 
-        runner.after_flush(tell)
+        runner.after_sync(tell)
 
     def forget(self) -> None:
         """If this start has ended because its folder is a copy, restore the entry that the folder had before.
@@ -194,7 +194,7 @@ class Incarnations(BackgroundTask):
         """Whether a node has connected to this start."""
         return id in self._called
 
-    def check_answer(self, peer: Peer, fields: dict[Any, Any]) -> None:
+    def check_response(self, peer: Peer, fields: dict[Any, Any]) -> None:
         """Check the start in a peer's answer to this node's HELLO. Raises RequestError if it runs on an old copy."""
         try:
             start = Start.from_wire(fields, 0)
@@ -233,7 +233,7 @@ class Incarnations(BackgroundTask):
                     if error is None:
                         self._copies[known.id] = (start.incarnation, True)
 
-            self.runner.call(peer, Op.PING, [], ANSWER_MS, answered)
+            self.runner.call(peer, Op.PING, [], RESPONSE_MS, answered)
         raise RefusedError(f"an earlier start of {known.name} may still be running: try again", code="earlier-start")
 
     @staticmethod

@@ -64,7 +64,7 @@ def asking(
     return frame([int(Op.HELLO), 0, hello(own, cluster=None, to=None)]) + frame([int(Op.JOIN), 1, request])
 
 
-def answer_in(message: list[Any]) -> dict[str, Any] | None:
+def response_in(message: list[Any]) -> dict[str, Any] | None:
     """Return the answer to the JOIN, or None if *message* is another one. Raises RefusedError for an error answer."""
     if message[0] == Op.ERROR and len(message) == 5:
         error = error_for(message[2], message[3], message[4])
@@ -88,7 +88,7 @@ def create(
     return _remember(store, Identity(node=entry.id, facts=facts), [entry], stage=stage), entry
 
 
-def inherit(entry: Entry, answer: dict[str, Any], *, replace: str | None, given: Collection[str]) -> Entry:
+def inherit(entry: Entry, response: dict[str, Any], *, replace: str | None, given: Collection[str]) -> Entry:
     """Return *entry* with the host and the zone that it takes from other nodes. Raises PeerProtocolError.
 
     The replacement of a worker stays on that worker's host. Otherwise two replacements on one machine would count as
@@ -100,9 +100,9 @@ def inherit(entry: Entry, answer: dict[str, Any], *, replace: str | None, given:
         replace: the name of the node or host that it replaces, if any.
         given: the settings that the user has chosen, which are kept.
     """
-    known = _entries_in(answer)
+    known = _entries_in(response)
     # A seed names the predecessor unless it runs release 0.2.0 or older, or that node had been removed already.
-    predecessors = [other for other in known if other.id == answer.get("replaced")]
+    predecessors = [other for other in known if other.id == response.get("replaced")]
     predecessors = predecessors or [
         other for other in known if other.name == replace and other.status is Status.REMOVED
     ]
@@ -115,25 +115,25 @@ def inherit(entry: Entry, answer: dict[str, Any], *, replace: str | None, given:
     return changed(entry, zone=models[0].zone) if models and "zone" not in given else entry
 
 
-def _entries_in(answer: dict[str, Any]) -> list[Entry]:
-    entries = answer.get("entries")
+def _entries_in(response: dict[str, Any]) -> list[Entry]:
+    entries = response.get("entries")
     if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries):
         raise PeerProtocolError("the response to a JOIN must have member entries")
     return [Entry.from_wire(fields) for fields in entries]
 
 
-def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:
-    """Enter the cluster that has let the node of *entry* in. *answer* is that to its JOIN.
+def enter(store: Store, entry: Entry, response: dict[str, Any]) -> Identity:
+    """Enter the cluster that has let the node of *entry* in. *response* is that to its JOIN.
 
     Raises:
         PeerProtocolError: the answer is malformed, or the cluster places keys by another hash function.
     """
-    facts, number = ClusterFacts.from_wire(answer), answer.get("round")
+    facts, number = ClusterFacts.from_wire(response), response.get("round")
     if not is_uint(number):
         raise PeerProtocolError("the response to a JOIN must have the GC epoch")
-    stage = answer.get("stage")  # nodes of earlier releases tell none
-    members = [*_entries_in(answer), entry]
-    if is_uint(time := answer.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
+    stage = response.get("stage")  # nodes of earlier releases tell none
+    members = [*_entries_in(response), entry]
+    if is_uint(time := response.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
         save_clock(store, time, to_ms(time))
     return _remember(
         store, Identity(node=entry.id, facts=facts), members, number=number, stage=stage if is_uint(stage) else 0

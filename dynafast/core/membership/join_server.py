@@ -183,11 +183,11 @@ class JoinServer(BackgroundTask):
     ) -> None:
         self._promised[name] = (asker, self.runner.now_ns + RESERVE_NS)
         entries = [entry.to_wire() for _, entry in sorted(self.cluster.membership.entries.items())]
-        answer = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.round, "entries": entries}
-        answer["stage"] = int(self.runner.task(FormatSwitch).stage)
+        response = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.epoch, "entries": entries}
+        response["stage"] = int(self.runner.task(FormatSwitch).stage)
         if predecessor is not None:
-            answer["replaced"] = predecessor.id
-        connection.reply(id, {**answer, "time": from_ms(self.cluster.clock.steady_ms)})
+            response["replaced"] = predecessor.id
+        connection.reply(id, {**response, "time": from_ms(self.cluster.clock.steady_ms)})
         self.runner.trace("join.admitted", name=name)
 
     def _member(self, name: str, asker: bytes) -> Entry | None:

@@ -117,10 +117,10 @@ class Leave(BackgroundTask):
             if not packed.items:
                 continue
             hints = [[target, key, data] for key, data, _ in packed.items]
-            answer: Any = yield Ask(peer, Op.HINT, [packed.round, hints])
-            if not isinstance(answer, list) or len(answer) != len(hints):
+            response: Any = yield Ask(peer, Op.HINT, [packed.epoch, hints])
+            if not isinstance(response, list) or len(response) != len(hints):
                 raise PeerProtocolError("a response to HINT must have one item for each record")
-            for (key, _, digest), kept in zip(packed.items, answer, strict=True):
+            for (key, _, digest), kept in zip(packed.items, response, strict=True):
                 if kept is not None:
                     replica.hints.end(target, key, digest)
 

@@ -187,7 +187,7 @@ class MemberChanges(BackgroundTask):
             raise RefusedError(f"{entry.name} is leaving", code="leaving")
         if fields[1] != self.cluster.own.weight:
             self.cluster.change_own(Batch(), weight=fields[1])
-        self.runner.after_flush(lambda: connection.reply(id, {}))
+        self.runner.after_sync(lambda: connection.reply(id, {}))
 
     def _leave(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """LEAVE [name] -> {}. A leave that was accepted already is accepted again."""
@@ -215,7 +215,7 @@ class MemberChanges(BackgroundTask):
                 _fail(connection, id, error)
                 return
             self.runner.trace("leave.accepted")
-            self.runner.after_flush(lambda: connection.reply(id, {}))
+            self.runner.after_sync(lambda: connection.reply(id, {}))
 
         self._check_hosts(entry)
         self._undecided += 1
@@ -240,8 +240,8 @@ class MemberChanges(BackgroundTask):
         if cluster.own.status is Status.LEAVING:
             cluster.change_own(Batch(), status=Status.UP)
             self.runner.trace("leave.cancelled")
-            self.runner.after_flush(partial(self._release_cancelled, self._departures))
-        self.runner.after_flush(lambda: connection.reply(id, {}))
+            self.runner.after_sync(partial(self._release_cancelled, self._departures))
+        self.runner.after_sync(lambda: connection.reply(id, {}))
 
     def _release_cancelled(self, departure: int) -> None:
         """Return the permits of a cancelled departure, unless a later one relies on them."""
@@ -378,7 +378,9 @@ class MemberChanges(BackgroundTask):
         return found
 
     def _corrupt_partitions(self) -> set[int]:
-        return {self.cluster.partition_of(key) for key in self.cluster.replica.damaged} | self.cluster.replica.broken
+        return {
+            self.cluster.partition_of(key) for key in self.cluster.replica.corrupt_keys
+        } | self.cluster.replica.corrupt_partitions
 
     def _ping(self, entry: Entry, done: "Callable[..., None]") -> None:
         peer = self.cluster.peers[entry.id]
@@ -494,7 +496,7 @@ class MemberChanges(BackgroundTask):
             case _:
                 raise PeerProtocolError("PERMIT must be [kind, node id]")
         self._grant(connection.peer, kind, subject)
-        self.runner.after_flush(lambda: connection.reply(id, None))
+        self.runner.after_sync(lambda: connection.reply(id, None))
 
     def _permit_returned(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """UNPERMIT [node id] -> null: the asker no longer needs its permit for the change of that node."""

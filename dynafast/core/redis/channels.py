@@ -26,10 +26,10 @@ from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import Op
 
-ANSWER_MS = 3000
+RESPONSE_MS = 3000
 GOODBYE_MS = 1000
 LISTED_MAX = 4 * 1024 * 1024  # bytes of the names that one node reports for PUBSUB
-UNDER_WAY_MAX = 4 * 1024 * 1024  # bytes of messages that a member has not confirmed
+IN_FLIGHT_MAX = 4 * 1024 * 1024  # bytes of messages that a member has not confirmed
 MESSAGE = 64  # bytes that each of them costs at least
 CHANNELS_MAX = 1000  # channels and patterns of one connection
 
@@ -45,7 +45,7 @@ class Channels(BackgroundTask):
         self._matchers: dict[bytes, re.Pattern[bytes]] = {}
         # Subscriber -> (name, is a pattern) -> the token that has allowed the subscription.
         self._wishes: dict[RespConnection, dict[tuple[bytes, bool], Pass | None]] = {}
-        self._under_way: dict[bytes, int] = {}  # member -> bytes that it has not confirmed
+        self._in_flight: dict[bytes, int] = {}  # member -> bytes that it has not confirmed
         self._untold: set[bytes] = set()  # members that have missed a message, and do not know it
         self._linked: set[bytes] = set()  # members whose link was open at the last tick, or has opened since
         self._departed: set[bytes] = set()  # members that have said GOODBYE, and have not been linked again
@@ -53,7 +53,7 @@ class Channels(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.PUBLISH: self._answer, Op.GOODBYE: self._hear_goodbye, Op.SUBSCRIPTIONS: self._report}
+        return {Op.PUBLISH: self._handle, Op.GOODBYE: self._hear_goodbye, Op.SUBSCRIPTIONS: self._report}
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
         """Notice which members are lost, and send the notices that are due."""
@@ -86,7 +86,7 @@ class Channels(BackgroundTask):
                 if not peer.suspected:
                     self._untold.discard(peer.id)
                     self._pass_on(peer, [None, None], MESSAGE)
-            elif peer.id in self._owed_goodbye and not self._under_way.get(peer.id):
+            elif peer.id in self._owed_goodbye and not self._in_flight.get(peer.id):
                 self._owed_goodbye.discard(peer.id)
                 self.runner.call(peer, Op.GOODBYE, [], GOODBYE_MS, lambda _result, _error: None)
 
@@ -106,7 +106,7 @@ class Channels(BackgroundTask):
             peer = self.cluster.peers[entry.id]
             if peer.me:
                 continue
-            if peer.link is not None and self._under_way.get(entry.id, 0) + size <= UNDER_WAY_MAX:
+            if peer.link is not None and self._in_flight.get(entry.id, 0) + size <= IN_FLIGHT_MAX:
                 self._pass_on(peer, [channel, message], size)
             else:
                 self._untold.add(entry.id)
@@ -114,14 +114,14 @@ class Channels(BackgroundTask):
 
     def _pass_on(self, peer: Peer, fields: list[Any], size: int) -> None:
         def done(_result: object, error: DynafastError | None) -> None:
-            self._under_way[peer.id] -= size
+            self._in_flight[peer.id] -= size
             if error is not None:
                 self._untold.add(peer.id)
 
-        self._under_way[peer.id] = self._under_way.get(peer.id, 0) + size
-        self.runner.call(peer, Op.PUBLISH, fields, ANSWER_MS, done)
+        self._in_flight[peer.id] = self._in_flight.get(peer.id, 0) + size
+        self.runner.call(peer, Op.PUBLISH, fields, RESPONSE_MS, done)
 
-    def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """PUBLISH [channel, message] -> null; [null, null]: this node has missed messages."""
         match fields:
             case [bytes(channel), bytes(message)]:

@@ -185,7 +185,7 @@ class Redis:
         if isinstance(step, Run):
             self._run(connection, id, step)
         elif isinstance(step, Survey):
-            self._node.surveys.run(step, partial(connection.go_on, id))
+            self._node.surveys.run(step, partial(connection.continue_command, id))
         elif isinstance(step, Turn):
             self._turns.take(connection, id, step.key, self._node.runner.now_ns)
         else:
@@ -206,7 +206,7 @@ class Redis:
                     response = OverloadedError("too many script replies are waiting to be read: nothing was done")
             if isinstance(response, RequestError):  # the script fails, and the rest of its transaction continues
                 response = [None, f"-{meaning(response.code).word or response.code.upper()} {response}"]
-            connection.go_on(id, response)
+            connection.continue_command(id, response)
 
         try:
             if self._script_runner is None:
@@ -217,7 +217,7 @@ class Redis:
             done(error)
 
     def _list(self, connection: RespConnection, id: int, page: ListKeys) -> None:
-        cluster, scan = self._node.cluster, self._node.runner.answering(Op.SCAN)
+        cluster, scan = self._node.cluster, self._node.runner.handler_of(Op.SCAN)
         cursor = None
         if page.position:  # continue after all keys with a lower position
             last = (page.position - 1).to_bytes(8, "big") + b"\xff" * KEY_MAX

@@ -73,7 +73,7 @@ def watch(session: Session, args: Words) -> Plan:
 
 
 def _watch(session: Session, key: bytes) -> Steps:
-    epoch = session.node.cluster.replica.round
+    epoch = session.node.cluster.replica.epoch
     [([existed], version)] = yield [Part(key, [[b"EXISTS"]], reads=True)]
     session.watch = Watch(key, bool(existed), version, epoch)
     return "OK"

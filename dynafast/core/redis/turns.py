@@ -27,7 +27,7 @@ class Turns:
         queue[connection, id] = now_ns
         self._keys.setdefault(connection, {})[id] = key
         if len(queue) == 1:
-            connection.go_on(id, response=True)
+            connection.continue_command(id, response=True)
 
     def leave(self, connection: RespConnection, id: int) -> None:
         """Take a command out of its queue, if it is in one, and pass its turn on."""
@@ -48,7 +48,7 @@ class Turns:
         if len(self._waking) == 1:
             while self._waking:
                 connection, id = self._waking[0]
-                connection.go_on(id, response=True)
+                connection.continue_command(id, response=True)
                 self._waking.popleft()
 
     def forget(self, connection: RespConnection) -> None:
@@ -64,4 +64,4 @@ class Turns:
         for connection, id in late:  # all leave first, since one that continues could give another its turn
             self.leave(connection, id)
         for connection, id in late:
-            connection.go_on(id, response=False)
+            connection.continue_command(id, response=False)

@@ -111,7 +111,7 @@ class AntiEntropy(BackgroundTask):
         """Return the partitions whose roots differed from those of a peer in the last comparison."""
         return sorted(set().union(*(pair.differing for pair in self._pairs.values())))
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         return {"differ": self.differ()}
 
@@ -182,8 +182,8 @@ class AntiEntropy(BackgroundTask):
         count = self.runner.admission.piece_size(ROOTS_MAX)
         for first in range(0, len(shared), count):
             asked = shared[first : first + count]
-            answer = yield Ask(pair.peer, Op.ROOTS, [asked])
-            for partition, (root, seats) in zip(asked, roots_of(answer, len(asked)), strict=True):
+            response = yield Ask(pair.peer, Op.ROOTS, [asked])
+            for partition, (root, seats) in zip(asked, roots_of(response, len(asked)), strict=True):
                 own = replica.trees.root(partition)
                 if root is None or own is None or not seats:
                     pair.whole = False  # a tree is not ready, or the peer has no seat any more
@@ -257,10 +257,10 @@ class AntiEntropy(BackgroundTask):
 
     def _read(self, pair: Pair, p: int, keys: list[bytes]) -> "Generator[Ask, Any, list[tuple[bytes, Record | None]]]":
         """Return the peer's records of *keys*, perhaps only the first ones (see `records_of`)."""
-        answer = yield Ask(pair.peer, Op.READ, [p, keys, self.cluster.replica.round])
-        number, records = records_of(answer, keys)
-        if number < self.cluster.replica.round:
-            raise DynafastError(f"records of GC epoch {number}, but this node is at epoch {self.cluster.replica.round}")
+        response = yield Ask(pair.peer, Op.READ, [p, keys, self.cluster.replica.epoch])
+        number, records = records_of(response, keys)
+        if number < self.cluster.replica.epoch:
+            raise DynafastError(f"records of GC epoch {number}, but this node is at epoch {self.cluster.replica.epoch}")
         return records
 
     def _merge(self, pair: Pair, partition: int, key: bytes, record: Record) -> int | None:

@@ -62,7 +62,7 @@ class FileRepair(BackgroundTask):
     def tick(self, now_ns: int) -> None:
         """Take the next step. Costs next to nothing while no file is corrupt."""
         self._conversations.tick()
-        files, broken = self.cluster.store.corrupt_files, self.cluster.replica.broken
+        files, broken = self.cluster.store.corrupt_files, self.cluster.replica.corrupt_partitions
         if not (files or broken or self._left) or now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
@@ -75,18 +75,24 @@ class FileRepair(BackgroundTask):
             first = self._turn * TOGETHER_MAX % len(due)
             self._conversations.start(self._give_up((due[first:] + due[:first])[:TOGETHER_MAX]), self._ended)
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`. Peers read this in step 2."""
         files = self.cluster.store.corrupt_files
-        partitions = self.cluster.replica.broken.union(*map(self._span, files))
+        partitions = self.cluster.replica.corrupt_partitions.union(*map(self._span, files))
         return {"corrupt": {"files": len(files), "partitions": sorted(partitions), "giving_up": self._giving_up}}
 
     def _follow(self, files: list[CorruptFile]) -> None:
         replica = self.cluster.replica
         for file in [file for file in self._left if file not in files]:
-            affected = replica.broken if file.family is None else replica.broken.intersection(self._span(file))
+            affected = (
+                replica.corrupt_partitions
+                if file.family is None
+                else replica.corrupt_partitions.intersection(self._span(file))
+            )
             for partition in sorted(affected):
-                replica.broken.discard(partition)  # a scan can meet the corrupt block even beneath a range deletion
+                replica.corrupt_partitions.discard(
+                    partition
+                )  # a scan can meet the corrupt block even beneath a range deletion
                 replica.trees.rebuild(partition)
             del self._left[file]
             if file in self._discarding:
@@ -104,7 +110,7 @@ class FileRepair(BackgroundTask):
         """Have the store check its verdicts again, and return those of *partitions* that must still be given up."""
         self.cluster.store.recheck_files()
         self._follow(self.cluster.store.corrupt_files)
-        due = self.cluster.replica.broken.union(*self._left.values())
+        due = self.cluster.replica.corrupt_partitions.union(*self._left.values())
         return [partition for partition in partitions if partition in due]
 
     def _span(self, file: CorruptFile) -> range:
@@ -134,7 +140,7 @@ class FileRepair(BackgroundTask):
         elif file.family is not Family.OBJECTS:
             return
         self._discarding.add(file)
-        self.runner.after_flush(partial(cluster.store.discard, file))
+        self.runner.after_sync(partial(cluster.store.discard, file))
 
     # ---- giving partitions up
 
@@ -193,7 +199,9 @@ class FileRepair(BackgroundTask):
                 yield from push(self, peer, partition)
         except DynafastError:
             # A partition with unreadable records has no tree, or one that cannot be pushed in full.
-            if partition not in replica.broken and partition not in map(self.cluster.partition_of, replica.damaged):
+            if partition not in replica.corrupt_partitions and partition not in map(
+                self.cluster.partition_of, replica.corrupt_keys
+            ):
                 raise
 
     def _clear(self, partitions: list[int]) -> None:
@@ -212,7 +220,7 @@ class FileRepair(BackgroundTask):
             given.setdefault(seat.partition, {})[seat.seat] = (NOBODY, seat.k + 1)
             identity.put_given(batch, seat.partition, seat.seat, NOBODY, seat.k + 1)
         if seats:
-            self.runner.task(CorruptionRepair).begin_round()
+            self.runner.task(CorruptionRepair).begin_epoch()
             kept = [seat for seat in cluster.own_seats() if seat.partition not in partitions]
             modes = {seat.partition: (MODE_NONE, b"") for seat in seats}
             cluster.change_own(batch, seats=kept, given=given, modes=modes)

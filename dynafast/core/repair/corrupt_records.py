@@ -57,12 +57,12 @@ class CorruptionRepair(BackgroundTask):
         replica = self.cluster.replica
         self._conversations.tick()
         if self._lost:
-            self._lost &= replica.damaged  # a repaired one may be damaged again, and have intact copies by then
-        if not (replica.damaged or self.cluster.given) or now_ns < self._next_ns:
+            self._lost &= replica.corrupt_keys  # a repaired one may be damaged again, and have intact copies by then
+        if not (replica.corrupt_keys or self.cluster.given) or now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
         if not self._queue and now_ns >= self._retry_ns:
-            self._queue = sorted(replica.damaged, reverse=True)
+            self._queue = sorted(replica.corrupt_keys, reverse=True)
             self._retry_ns = now_ns + RETRY_NS
         while self._queue and not self._conversations.full:
             self._heal(self._queue.pop())
@@ -71,18 +71,18 @@ class CorruptionRepair(BackgroundTask):
         for partition in sorted(given_up - self._told - self._telling):
             if not self._conversations.full:
                 self._telling.add(partition)
-                self._conversations.start(self._tell_round(partition), partial(self._has_told, partition))
+                self._conversations.start(self._tell_epoch(partition), partial(self._has_told, partition))
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
-        return {"damaged": len(self.cluster.replica.damaged)}
+        return {"damaged": len(self.cluster.replica.corrupt_keys)}
 
     def heals(self, partition: int) -> bool:
         """Whether this node may not take a seat of a partition yet, since the votes that it has lost may still count.
 
         It has damaged records there that the copies of the seats may still replace, or has given the partition up.
         """
-        damaged = self.cluster.replica.damaged
+        damaged = self.cluster.replica.corrupt_keys
         if partition in self._given_up() - self._told:
             return True
         return bool(damaged) and any(self.cluster.partition_of(key) == partition for key in damaged - self._lost)
@@ -111,25 +111,25 @@ class CorruptionRepair(BackgroundTask):
         """Ask every other seat for its copy of a record, and replace the damaged one with the merge of them."""
         replica = self.cluster.replica
         partition = self.cluster.partition_of(object_key)
-        if object_key not in replica.damaged:
+        if object_key not in replica.corrupt_keys:
             return
         if not replica.mode(partition) and not self._is_hinted(object_key):
             replica.forget(object_key)  # a leftover, which counts for nothing
             return
         if is_atomic_key(object_key):
-            self.begin_round()
+            self.begin_epoch()
         found, intact, answered = Record(), 0, False
         unseen = (1 << self.cluster.facts.replicas) - 1 & ~self.cluster.view.own[partition]
-        damaged_too = 0
+        corrupt_too = 0
         for peer, _ in self.cluster.view.seats(partition):
             if peer.me:
                 continue
             record = yield from self._copy_at(peer, partition, object_key)
-            answer = yield Ask(peer, Op.ROOTS, [[partition]])
-            [(_, seats)] = roots_of(answer, 1)  # asked for after the record, which speaks for these seats
+            response = yield Ask(peer, Op.ROOTS, [[partition]])
+            [(_, seats)] = roots_of(response, 1)  # asked for after the record, which speaks for these seats
             unseen &= ~seats
             if record is None:
-                damaged_too += 1
+                corrupt_too += 1
                 continue
             intact += bool(record.context)
             answered = True
@@ -139,14 +139,14 @@ class CorruptionRepair(BackgroundTask):
         silent = unseen & ~lost & ~self._seats_coming(partition)
         if silent:
             raise DynafastError(f"no response for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
-        if unseen or damaged_too or not answered:
+        if unseen or corrupt_too or not answered:
             found = found.merge((yield from self._left_over(partition, object_key)))
-        if object_key not in replica.damaged:
+        if object_key not in replica.corrupt_keys:
             return  # replaced, or dropped with its partition, meanwhile
         with suppress(CorruptRecordError):  # a bad sector may be readable again, and hold the only copy of a write
             found = found.merge(replica.read(object_key) or Record())
         # If the other seats answer that they have nothing, no quorum ever acknowledged the record, or a round took it.
-        if not found.context and (damaged_too or not answered):
+        if not found.context and (corrupt_too or not answered):
             if len(self._lost) < LOST_MAX:
                 self._lost.add(object_key)
             raise DynafastError("no seat has an intact copy")
@@ -155,7 +155,7 @@ class CorruptionRepair(BackgroundTask):
         else:
             replica.forget(object_key)
         self.runner.task(Barriers).healed += 1
-        self.runner.trace("record.healed", key=object_key[8:72], copies=intact, damaged_too=damaged_too)
+        self.runner.trace("record.healed", key=object_key[8:72], copies=intact, corrupt_too=corrupt_too)
 
     def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:
         """Return the copy that a peer has of a record, empty if it has none; None if its copy is damaged too.
@@ -168,10 +168,10 @@ class CorruptionRepair(BackgroundTask):
         if not peer.usable:
             raise DynafastError(f"waiting for {peer.name}")
         replica = self.cluster.replica
-        answer = yield Ask(peer, Op.READ, [partition, [object_key], replica.round])
-        number, [(_, record)] = records_of(answer, [object_key])
-        if number < replica.round:
-            raise DynafastError(f"waiting for {peer.name}, which has not reached GC epoch {replica.round}")
+        response = yield Ask(peer, Op.READ, [partition, [object_key], replica.epoch])
+        number, [(_, record)] = records_of(response, [object_key])
+        if number < replica.epoch:
+            raise DynafastError(f"waiting for {peer.name}, which has not reached GC epoch {replica.epoch}")
         return record
 
     def _seats_coming(self, partition: int) -> int:
@@ -204,7 +204,7 @@ class CorruptionRepair(BackgroundTask):
         given = self.cluster.given
         return {p for p, gifts in given.items() if any(owner == NOBODY for owner, _ in gifts.values())}
 
-    def _tell_round(self, partition: int) -> Conversation:
+    def _tell_epoch(self, partition: int) -> Conversation:
         """Have the other seats of a partition take over the round that began when this node gave it up."""
         position = -(-(partition << 64) // self.cluster.facts.partitions)
         key = position.to_bytes(8, "big") + b"-"  # any key of the partition will do
@@ -217,13 +217,13 @@ class CorruptionRepair(BackgroundTask):
         if error is None:
             self._told.add(partition)
 
-    def begin_round(self) -> None:
+    def begin_epoch(self) -> None:
         """Take a new round number. This node has forgotten what it has promised and accepted for some atomic keys.
 
         The other seats take the number over before they answer, and then accept nothing that goes with an older one.
         """
         replica = self.cluster.replica
-        replica.raise_round(max(replica.round + 1, self.runner.requests.time))
+        replica.raise_epoch(max(replica.epoch + 1, self.runner.requests.time))
 
     def _is_hinted(self, object_key: bytes) -> bool:
         return any(

@@ -44,7 +44,7 @@ class Delivery:
         self.asked = 0  # messages that are not answered yet
         self.asked_bytes = 0  # of their records
         self.skipped = 0  # hints that this pass skipped
-        self.refused_round = 0  # the round number because of which the target last refused a message
+        self.refused_epoch = 0  # the round number because of which the target last refused a message
         self.next_ns = 0  # when the next pass may begin
         self.reason: str | None = None  # why hints wait
 
@@ -73,7 +73,7 @@ class HintedHandoff(BackgroundTask):
         if len(self._deliveries) > len(hinted):
             self._deliveries = {id: it for id, it in self._deliveries.items() if id in hinted or it.asked or it.queued}
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         rows = []
         for target, (count, size) in sorted(self.cluster.replica.hints.pending.items()):
@@ -99,12 +99,12 @@ class HintedHandoff(BackgroundTask):
     def _step(self, delivery: Delivery, now_ns: int) -> None:
         delivery.queued = False
         try:
-            self._go_on(delivery, now_ns)
+            self._continue(delivery, now_ns)
         except StoreError as error:
             self._note(delivery, str(error), 1)
             delivery.next_ns = now_ns + self.runner.jitter(RETRY_NS)
 
-    def _go_on(self, delivery: Delivery, now_ns: int) -> None:
+    def _continue(self, delivery: Delivery, now_ns: int) -> None:
         entry = self.cluster.membership.entries.get(delivery.target)
         if entry is None:
             delivery.reason = "not known yet"  # entries are never forgotten, so the target is new: gossip will tell
@@ -152,8 +152,8 @@ class HintedHandoff(BackgroundTask):
         delivery.after = keys[len(keys) - len(packed.left) - 1]
         for key in packed.absent:
             replica.hints.end(target, key, 0)  # a pointer without a record
-        if packed.damaged:
-            self._note(delivery, "a record is corrupt", len(packed.damaged))
+        if packed.corrupt_keys:
+            self._note(delivery, "a record is corrupt", len(packed.corrupt_keys))
         if packed.items:
             self._send(delivery, peer, partition, packed)
 
@@ -173,14 +173,14 @@ class HintedHandoff(BackgroundTask):
             delivery.all_sent = (
                 True  # this pass ends: later hints wait too, since they are delivered in order if possible
             )
-            delivery.refused_round = follow_refusal(self.cluster, error, delivery.refused_round)
+            delivery.refused_epoch = follow_refusal(self.cluster, error, delivery.refused_epoch)
 
         self.runner.task(Offers).deliver(peer, partition, packed, done)
 
     def _delivered(self, delivery: Delivery, items: list[tuple[bytes, bytes, int]], merged: list[Any]) -> None:
         """End the hints whose records the target has merged and flushed, unless a record has changed since."""
-        for (key, _, digest), answer in zip(items, merged, strict=True):
-            if answer is None:
+        for (key, _, digest), response in zip(items, merged, strict=True):
+            if response is None:
                 self._note(delivery, "the target is still receiving the record or its partition", 1)
                 continue
             try:

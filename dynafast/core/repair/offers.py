@@ -16,7 +16,7 @@ from typing import Any
 from dynafast._ext.data.replica import MODE_SEATED
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.conversation import ANSWER_MS
+from dynafast.core.background.conversation import RESPONSE_MS
 from dynafast.core.background.packing import Packed
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
@@ -68,7 +68,7 @@ class Offers(BackgroundTask):
                 self._merge(peer, partition, packed, send_all, done)
 
         offered = [[key, digest] for key, _, digest in packed.items]
-        self.runner.call(peer, Op.OFFER, [partition, packed.round, offered], ANSWER_MS, heard)
+        self.runner.call(peer, Op.OFFER, [partition, packed.epoch, offered], RESPONSE_MS, heard)
 
     def _merge(self, peer: Peer, partition: int, packed: Packed, verdicts: list[Verdict], done: Done) -> None:
         digests: dict[bytes, int | None] = {}
@@ -86,7 +86,7 @@ class Offers(BackgroundTask):
                 done([], error or PeerProtocolError("a response to MERGE must have one item for each record"))
 
         if records:
-            self.runner.call(peer, Op.MERGE, [partition, packed.round, records], ANSWER_MS, heard)
+            self.runner.call(peer, Op.MERGE, [partition, packed.epoch, records], RESPONSE_MS, heard)
         else:
             heard([], None)
 

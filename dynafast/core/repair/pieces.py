@@ -60,7 +60,7 @@ def is_sparse(trees: Trees, partition: int, leaves: Sequence[int]) -> bool:
     return trees.keys(partition, leaves[0], b"", SPARSE_KEYS)[1]
 
 
-def answer_pieces(trees: Trees, partition: int, leaf: int, keys: Range, *, kept: bool) -> list[object] | None:
+def pieces_response(trees: Trees, partition: int, leaf: int, keys: Range, *, kept: bool) -> list[object] | None:
     """Return the response to PIECES: ``[borders, sums]``, with one more sum if it reaches the end of *keys*.
 
     With *kept*, the sums are those that this node keeps, and the response is None if it has none for the range.
@@ -117,9 +117,9 @@ class Comparison:
         return DigestPage(_up_to(theirs, ours[-1][0]), dict(ours), _behind(keys, ours[-1][0]))
 
     def _by_pieces(self, leaf: int, keys: Range, visit: Visit) -> Conversation:
-        answer = yield from self._ask(keys, kept=True)
+        response = yield from self._ask(keys, kept=True)
         pieces = self.cluster.replica.trees.pieces(self.partition, leaf, *keys)
-        parts = [] if answer is None or pieces is None else _common_parts(keys, pieces, answer)
+        parts = [] if response is None or pieces is None else _common_parts(keys, pieces, response)
         if len(parts) < 2:
             yield from self._by_runs(leaf, keys, visit)
             return
@@ -130,10 +130,10 @@ class Comparison:
     def _by_runs(self, leaf: int, whole: Range, visit: Visit) -> Conversation:
         keys: Range | None = whole
         while keys is not None:
-            answer = yield from self._ask(keys, kept=False)
-            if answer is None:
+            response = yield from self._ask(keys, kept=False)
+            if response is None:
                 raise PeerProtocolError("a response to PIECES may be null only for kept sums")
-            borders, theirs = answer
+            borders, theirs = response
             lasts = [*borders, keys.last][: len(theirs)]
             ours = yield from self._sum_up(leaf, Range(keys.after, lasts[-1]), borders)
             differing: list[Range] = []
@@ -158,7 +158,7 @@ class Comparison:
             yield Rest()
 
     def _ask(self, keys: Range, *, kept: bool) -> Generator[Step, Any, tuple[list[bytes], list[int]] | None]:
-        """Return the borders and sums that the peer has in a range; see `answer_pieces`."""
+        """Return the borders and sums that the peer has in a range; see `pieces_response`."""
         match (yield Ask(self.peer, Op.PIECES, [self.partition, self.leaf, keys.after or None, keys.last, kept])):
             case None:
                 return None

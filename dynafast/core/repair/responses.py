@@ -8,15 +8,15 @@ ROOTS_MAX = 1024  # partitions in one ROOTS
 ABSENT = Record()
 
 
-def roots_of(answer: object, count: int) -> list[tuple[int | None, int]]:
+def roots_of(response: object, count: int) -> list[tuple[int | None, int]]:
     """Return ``(root, seats as bits)`` for each partition of an answer to ROOTS. A root of None: the tree is not ready.
 
     Raises:
         PeerProtocolError: the answer is malformed. The other functions here raise it likewise.
     """
-    if isinstance(answer, list) and len(answer) == count:
+    if isinstance(response, list) and len(response) == count:
         found: list[tuple[int | None, int]] = []
-        for item in answer:
+        for item in response:
             match item:
                 case [root, seats] if is_uint(seats) and (root is None or is_uint(root)):
                     found.append((root, seats))
@@ -25,9 +25,9 @@ def roots_of(answer: object, count: int) -> list[tuple[int | None, int]]:
     raise PeerProtocolError("a response to ROOTS must list [root or null, seats] for each partition")
 
 
-def keys_of(answer: object) -> tuple[dict[bytes, int], bool]:
+def keys_of(response: object) -> tuple[dict[bytes, int], bool]:
     """Return ``({key: digest}, whether these are the last keys)`` of an answer to KEYS."""
-    match answer:
+    match response:
         case [_, [*items], bool(over)]:
             found: dict[bytes, int] = {}
             for item in items:
@@ -40,14 +40,14 @@ def keys_of(answer: object) -> tuple[dict[bytes, int], bool]:
     raise PeerProtocolError("a response to KEYS must be [round, keys, done]")
 
 
-def records_of(answer: object, keys: list[bytes]) -> tuple[int, list[tuple[bytes, Record | None]]]:
+def records_of(response: object, keys: list[bytes]) -> tuple[int, list[tuple[bytes, Record | None]]]:
     """Return ``(round, [(key, record), ...])`` of an answer to READ, which may cover only the first of *keys*.
 
     An empty record means that the peer has none, None that the peer cannot read its record.
     """
-    match answer:
-        case [round, [*items]] if is_uint(round) and 0 < len(items) <= len(keys):
-            return round, [(key, _record(item)) for key, item in zip(keys, items, strict=False)]
+    match response:
+        case [epoch, [*items]] if is_uint(epoch) and 0 < len(items) <= len(keys):
+            return epoch, [(key, _record(item)) for key, item in zip(keys, items, strict=False)]
     raise PeerProtocolError("a response to READ must be [round, records]")
 
 

@@ -134,11 +134,11 @@ def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -
     left: Sequence[bytes] = keys
     while left:
         packed = pack(task.cluster.replica, left)
-        if packed.damaged:
+        if packed.corrupt_keys:
             raise DynafastError("a record of this node is corrupt: it must be repaired first")
         left = packed.left
         if packed.items:
-            merged = yield Ask(peer, Op.MERGE, [partition, packed.round, packed.records()])
+            merged = yield Ask(peer, Op.MERGE, [partition, packed.epoch, packed.records()])
             if not isinstance(merged, list) or len(merged) != len(packed.items):
                 raise PeerProtocolError("a response to MERGE must have one item for each record")
             if None in merged:
@@ -161,10 +161,10 @@ def _take_page(
     tries = 0
     while wanted:
         asked = wanted[:MESSAGE_RECORDS_MAX]
-        answer = yield Ask(peer, Op.READ, [partition, asked, replica.round])
-        number, records = records_of(answer, asked)
-        passed.size += sum(len(item) for item in answer[1] if item)
-        if number < replica.round:  # a round may have deleted these records since the peer read them
+        response = yield Ask(peer, Op.READ, [partition, asked, replica.epoch])
+        number, records = records_of(response, asked)
+        passed.size += sum(len(item) for item in response[1] if item)
+        if number < replica.epoch:  # a round may have deleted these records since the peer read them
             tries += 1
             if tries >= TRIES_MAX:
                 raise RefusedError(f"{peer.name} sent records of GC epoch {number}", code="stale-round")

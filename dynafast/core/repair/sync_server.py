@@ -22,12 +22,12 @@ from dynafast.core.cluster.entries import is_node_id
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.offers import Offers, Verdict
-from dynafast.core.repair.pieces import Range, answer_pieces
+from dynafast.core.repair.pieces import Range, pieces_response
 from dynafast.core.repair.responses import ROOTS_MAX
 from dynafast.errors import CorruptRecordError, HintsFullError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Op, is_uint
 
-ANSWER_KEYS_MAX = 1000  # in one answer to KEYS
+RESPONSE_KEYS_MAX = 1000  # in one answer to KEYS
 REQUEST_RECORDS_MAX = 256  # in one READ, OFFER, MERGE or HINT
 
 
@@ -85,9 +85,9 @@ class SyncServer(BackgroundTask):
                 raise PeerProtocolError("KEYS must be [partition, leaf or null, after or null, limit]")
         self._check_kept(partition)
         replica = self.cluster.replica
-        found, over = replica.trees.keys(partition, leaf, after or b"", min(limit, ANSWER_KEYS_MAX))
-        answer = [replica.round, [list(item) for item in found], over]
-        self.runner.when_synced(lambda: connection.reply(id, answer))
+        found, over = replica.trees.keys(partition, leaf, after or b"", min(limit, RESPONSE_KEYS_MAX))
+        response = [replica.epoch, [list(item) for item in found], over]
+        self.runner.when_synced(lambda: connection.reply(id, response))
 
     def _pieces(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """PIECES [partition, leaf, after or null, last or null, kept] -> [borders, sums] or null."""
@@ -99,30 +99,30 @@ class SyncServer(BackgroundTask):
             case _:
                 raise PeerProtocolError("PIECES must be [partition, leaf, after or null, last or null, kept]")
         self._check_kept(partition)
-        answer = answer_pieces(self.cluster.replica.trees, partition, leaf, Range(after or b"", last), kept=kept)
-        self.runner.when_synced(lambda: connection.reply(id, answer))
+        response = pieces_response(self.cluster.replica.trees, partition, leaf, Range(after or b"", last), kept=kept)
+        self.runner.when_synced(lambda: connection.reply(id, response))
 
     def _read(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """READ [partition, object keys, round] -> [round, [record, null or false, ...]].
 
-        The answer may cover only the first keys. If *round* is higher than this node's own number, this node first
+        The answer may cover only the first keys. If *epoch* is higher than this node's own number, this node first
         raises its number to it, so that the asker may merge the records.
         """
         replica = self.cluster.replica
         match fields:
-            case [partition, [*keys], round] if (
+            case [partition, [*keys], epoch] if (
                 self._is_partition(partition)
                 and 0 < len(keys) <= REQUEST_RECORDS_MAX
                 and all(self._is_key(partition, key) for key in keys)
-                and is_uint(round)
+                and is_uint(epoch)
             ):
                 pass
             case _:
                 raise PeerProtocolError("READ must be [partition, object keys, round]")
         self._check_kept(partition)
-        if round > replica.round:
-            self.cluster.follow_round(round)
-            self.runner.after_flush(lambda: self._reply_later(connection, id, keys))
+        if epoch > replica.epoch:
+            self.cluster.follow_epoch(epoch)
+            self.runner.after_sync(lambda: self._reply_later(connection, id, keys))
         else:
             connection.reply(id, self._records(keys))
 
@@ -147,14 +147,14 @@ class SyncServer(BackgroundTask):
                 break
             records.append(data)
             size += len(data or b"")
-        return [replica.round, records]
+        return [replica.epoch, records]
 
     def _offer(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """OFFER [partition, round, [[object key, digest], ...]] -> [verdict, ...]. It is refused if MERGE would be."""
         match fields:
-            case [partition, round, [*items]] if (
+            case [partition, epoch, [*items]] if (
                 self._is_partition(partition)
-                and is_uint(round)
+                and is_uint(epoch)
                 and len(items) <= REQUEST_RECORDS_MAX
                 and all(isinstance(item, list) and len(item) == 2 for item in items)
                 and all(self._is_key(partition, key) and is_uint(digest) for key, digest in items)
@@ -162,7 +162,7 @@ class SyncServer(BackgroundTask):
                 pass
             case _:
                 raise PeerProtocolError("OFFER must be [partition, round, [[object key, digest], ...]]")
-        self._check_merge(partition, round)
+        self._check_merge(partition, epoch)
         if self.cluster.store.refusal is not None:
             raise StoreError(self.cluster.store.refusal)
         verdicts = [int(self.runner.task(Offers).judge(connection, key, digest)) for key, digest in items]
@@ -178,7 +178,7 @@ class SyncServer(BackgroundTask):
         not yet count as a replica of it.
         """
         match fields:
-            case [partition, round, [*items]] if self._is_partition(partition) and is_uint(round):
+            case [partition, epoch, [*items]] if self._is_partition(partition) and is_uint(epoch):
                 records = [(key, record) for key, record in map(self._item, items)]
             case _:
                 raise PeerProtocolError("MERGE must be [partition, round, [[object key, record], ...]]")
@@ -186,7 +186,7 @@ class SyncServer(BackgroundTask):
             raise PeerProtocolError(f"MERGE must carry at most {REQUEST_RECORDS_MAX} records, all of the partition")
         for key, _ in records:
             self.runner.task(Offers).arrived(key)
-        self._check_merge(partition, round)
+        self._check_merge(partition, epoch)
         mode = self.cluster.replica.mode(partition)
         merged: list[int | None] = []
         for key, record in records:
@@ -208,7 +208,7 @@ class SyncServer(BackgroundTask):
         it does not.
         """
         match fields:
-            case [round, [*items]] if is_uint(round) and len(items) <= REQUEST_RECORDS_MAX:
+            case [epoch, [*items]] if is_uint(epoch) and len(items) <= REQUEST_RECORDS_MAX:
                 pass
             case _:
                 raise PeerProtocolError(f"HINT must be [round, at most {REQUEST_RECORDS_MAX} items]")
@@ -221,7 +221,7 @@ class SyncServer(BackgroundTask):
                     raise PeerProtocolError("HINT must carry [target, object key, record]")
         if self.runner.requests.draining:
             raise RefusedError("this node is shutting down and accepts no more hints", code="stopping")
-        self._check_round(round)
+        self._check_epoch(epoch)
         kept = [self._keep(target, key, record) for target, key, record in rows]
         self.runner.when_synced(lambda: connection.reply(id, kept))
 
@@ -258,12 +258,12 @@ class SyncServer(BackgroundTask):
             raise RefusedError("this node does not store the partition", code="no-seat")
 
     def _check_merge(self, partition: int, epoch: int) -> None:
-        self._check_round(epoch)
+        self._check_epoch(epoch)
         if self.cluster.replica.mode(partition) not in (MODE_SEATED, MODE_PULLED):
             raise RefusedError("this node serves no seat of the partition", code="no-seat")
 
-    def _check_round(self, number: int) -> None:
-        ours = self.cluster.replica.round
+    def _check_epoch(self, number: int) -> None:
+        ours = self.cluster.replica.epoch
         if number < ours:
             raise RefusedError(
                 f"records of GC epoch {number}, but this node is at epoch {ours}", {"round": ours}, code="stale-round"

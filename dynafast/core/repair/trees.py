@@ -86,7 +86,7 @@ class Checkpoints(BackgroundTask):
         if self._next is not None:
             return
         covers = self._covers
-        self.runner.after_flush(lambda: self._trim(covers))
+        self.runner.after_sync(lambda: self._trim(covers))
 
     def _trim(self, last: int) -> None:
         with suppress(StoreError):  # the next checkpoint trims these entries too
@@ -130,7 +130,7 @@ class Scrub(BackgroundTask):
             self._slot_began_ns = max(self._slot_began_ns + self.slot_ns, self.runner.now_ns - self.slot_ns)
             self.cluster.write(Batch([(Family.META, _SCRUB, self._partition.to_bytes(4, "big"))]))
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         replica = self.cluster.replica
         return {

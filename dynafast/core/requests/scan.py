@@ -43,16 +43,16 @@ from dynafast.storage.interface import SCAN_SIZE, partition_range
 
 SCANS_MAX = 8  # requests at once
 READ_COUNT = 64  # records that a node reads at once: that takes a third of a millisecond
-ALONE_COUNT = 256  # the same while there are next to no requests that could wait for that
+IDLE_COUNT = 256  # the same while there are next to no requests that could wait for that
 EXAMINED_MAX = 512  # records that one SCAN reads, from each replica
-ALONE_EXAMINED_MAX = 8192  # the same for keys without values, while there are next to no requests
+IDLE_EXAMINED_MAX = 8192  # the same for keys without values, while there are next to no requests
 SCAN_PARTITIONS_MAX = 64  # partitions that one SCAN looks into, by default
 PAGE_NS = 500_000_000  # after which the answer ends: it must come in time also while a scan has little room
 SIZE_MAX = 1024 * 1024  # bytes of values after which the answer ends; clients then read those of atomic keys
 LISTED_SIZE = 16 * 1024  # what a key of another node counts, whose size is not known
 READ_SIZE = 1024 * 1024  # bytes of values that this node reads of its own before other requests get their turn
 RETRY_AFTER_MS = 100
-ANSWER_MS = 1000  # after that, another replica is asked, while the client still waits
+RESPONSE_MS = 1000  # after that, another replica is asked, while the client still waits
 
 
 class Listed(NamedTuple):
@@ -80,7 +80,7 @@ class Scans(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._conversations = Conversations(runner, SCANS_MAX, answer_ms=ANSWER_MS, awaited=True)
+        self._conversations = Conversations(runner, SCANS_MAX, response_ms=RESPONSE_MS, awaited=True)
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -163,7 +163,7 @@ class Scans(BackgroundTask):
         end = partition + self.runner.scan_partitions
         until_ns = self.runner.now_ns + PAGE_NS
         keys_only = not (wanted.values or wanted.atomic or wanted.items or wanted.bounded)
-        most = ALONE_EXAMINED_MAX if keys_only and self.runner.admission.alone else EXAMINED_MAX
+        most = IDLE_EXAMINED_MAX if keys_only and self.runner.admission.is_idle else EXAMINED_MAX
         while partition < cluster.facts.partitions and (
             resume == wanted.start
             or (partition < end and examined < most and size < SIZE_MAX and self.runner.now_ns < until_ns)
@@ -225,7 +225,7 @@ class Scans(BackgroundTask):
                 root = self.cluster.replica.trees.root(partition)
                 answers = yield from self._ask_others(partition, after, prefix, need, root)
             if self.cluster.view.own[partition] & seats:  # else this node has given its seat away meanwhile
-                count = ALONE_COUNT if self.runner.admission.alone and not answers else READ_COUNT
+                count = IDLE_COUNT if self.runner.admission.is_idle and not answers else READ_COUNT
                 read = self._read_keys if keys_only and not answers else self._read
                 try:
                     listed, size = read(partition, after, prefix, count)
@@ -271,10 +271,10 @@ class Scans(BackgroundTask):
     def _seats_if_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, int]:
         """Return the seats of *peer* if its tree of the partition has the same *root*, and otherwise 0."""
         try:
-            answer = yield Ask(peer, Op.SAME, [partition, root])
+            response = yield Ask(peer, Op.SAME, [partition, root])
         except RefusedError:  # a node of release 0.1 does not know the operation
             return 0
-        match answer:
+        match response:
             case [bool(same), seats] if is_uint(seats):
                 return seats if same else 0
         raise PeerProtocolError("a response to SAME must be [same, seats]")
@@ -316,8 +316,8 @@ class Scans(BackgroundTask):
         found: list[tuple[bytes, Record]] = []
         while keys:
             asked = keys[:MESSAGE_RECORDS_MAX]
-            answer = yield Ask(peer, Op.READ, [partition, asked, replica.round])
-            _, records = records_of(answer, asked)
+            response = yield Ask(peer, Op.READ, [partition, asked, replica.epoch])
+            _, records = records_of(response, asked)
             for key, record in records:
                 if record is None:
                     raise CorruptRecordError(f"a record of {peer.name} is corrupt")
@@ -331,9 +331,9 @@ class Scans(BackgroundTask):
         return [key, record.shown_at(self.runner.requests.time), context]
 
 
-def _listed(answer: object) -> tuple[int, Listed]:
+def _listed(response: object) -> tuple[int, Listed]:
     """Return the seats that a node serves, and what it lists."""
-    match answer:
+    match response:
         case [seats, None | bytes() as last, examined, [*items]] if is_uint(seats) and is_uint(examined):
             rows: dict[bytes, tuple[int, bool]] = {}
             for item in items:

@@ -91,7 +91,7 @@ class Claim(BackgroundTask):
                 raise PeerProtocolError(f"UNCLAIM must list at most {CLAIMS_MAX} [partition, seat]")
         asker = connection.peer
         self._forget({(p, seat) for p, seat in places if self._grants.get((p, seat), (b"", 0))[0] == asker})
-        self.runner.after_flush(lambda: connection.reply(id, None))
+        self.runner.after_sync(lambda: connection.reply(id, None))
 
     def _claim(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """CLAIM [[[partition, seat, k], ...], removals] -> [[refusal, seats, keeps], ...].
@@ -107,7 +107,7 @@ class Claim(BackgroundTask):
                 raise PeerProtocolError(f"CLAIM must list at most {CLAIMS_MAX} [partition, seat, k]")
         cluster = self.cluster
         asker = connection.peer
-        answer: list[list[object]] = []
+        response: list[list[object]] = []
         fresh: dict[tuple[int, int], tuple[bytes, int]] = {}
         for partition, seat, k in claims:
             place = (partition, seat)
@@ -116,14 +116,14 @@ class Claim(BackgroundTask):
                 fresh[place] = (asker, k)
                 self._asked_ns[place] = self.runner.now_ns
             keeps = cluster.replica.mode(partition) != MODE_NONE
-            answer.append([refusal, cluster.view.own[partition], keeps])
+            response.append([refusal, cluster.view.own[partition], keeps])
         batch = Batch()
         for place, (claimant, k) in sorted(fresh.items()):
             if self._grants.get(place) != (claimant, k):
                 identity.put_grant(batch, *place, claimant, k)
         cluster.write(batch)
         self._grants.update(fresh)
-        self.runner.after_flush(lambda: connection.reply(id, answer))
+        self.runner.after_sync(lambda: connection.reply(id, response))
 
     def _refusal(self, asker: bytes, place: tuple[int, int], k: int) -> bytes | None:
         """Return None if *asker* may have the seat, else the id of the node that has or claims it.
@@ -184,8 +184,8 @@ def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
     removals = task.cluster.membership.removals()
     for id in [*needed, *others]:
         peer = cluster.peers[id]
-        answer = yield Ask(peer, Op.CLAIM, [[list(seat)], removals])
-        match answer:
+        response = yield Ask(peer, Op.CLAIM, [[list(seat)], removals])
+        match response:
             case [[refusal, seats, bool(keeps)]] if is_uint(seats) and (refusal is None or isinstance(refusal, bytes)):
                 pass
             case _:

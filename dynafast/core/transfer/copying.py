@@ -89,8 +89,8 @@ class Copying:
         return next((id for id in usable if not cluster.peers[id].suspected), usable[0] if usable else None)
 
     def _compare_roots(self, source: bytes, transfers: list[Transfer]) -> Conversation:
-        answer = yield Ask(self._cluster.peers[source], Op.ROOTS, [[transfer.partition for transfer in transfers]])
-        for transfer, (theirs, _) in zip(transfers, roots_of(answer, len(transfers)), strict=True):
+        response = yield Ask(self._cluster.peers[source], Op.ROOTS, [[transfer.partition for transfer in transfers]])
+        for transfer, (theirs, _) in zip(transfers, roots_of(response, len(transfers)), strict=True):
             ours = self._cluster.replica.trees.root(transfer.partition)
             if ours is not None and ours == theirs:
                 if transfer.seat is None:

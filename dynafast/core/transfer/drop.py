@@ -44,7 +44,7 @@ class Drop(BackgroundTask):
         self._busy: set[int] = set()
         self._conversations = Conversations(runner, CONVERSATIONS_MAX)
         self._next_ns = 0
-        self._refused_round = 0  # the round number because of which a node last refused this node's records
+        self._refused_epoch = 0  # the round number because of which a node last refused this node's records
         self.changed(set(range(cluster.facts.partitions)))
 
     def changed(self, partitions: set[int]) -> None:
@@ -76,7 +76,7 @@ class Drop(BackgroundTask):
         if due:
             self._start(due)
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         return {"dropping": len(self._due)}
 
@@ -152,7 +152,7 @@ class Drop(BackgroundTask):
                 try:
                     yield from push(self, peer, partition)
                 except DynafastError as error:  # go on with the other partitions
-                    self._refused_round = follow_refusal(self.cluster, error, self._refused_round)
+                    self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch)
                     self.runner.trace("drop.failed", partition=partition, peer=peer.name, error=str(error))
                 else:
                     pushed.append(partition)
@@ -162,8 +162,8 @@ class Drop(BackgroundTask):
                 seats[partition] |= stated[partition][1]
 
     def _stated(self, peer: Peer, partitions: list[int]):  # type: ignore[no-untyped-def]  # a part of a conversation
-        answer = yield Ask(peer, Op.ROOTS, [partitions])
-        return dict(zip(partitions, roots_of(answer, len(partitions)), strict=True))
+        response = yield Ask(peer, Op.ROOTS, [partitions])
+        return dict(zip(partitions, roots_of(response, len(partitions)), strict=True))
 
     def _clearance(self, partition: int) -> Batch:
         batch = Batch()

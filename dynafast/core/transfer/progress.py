@@ -15,7 +15,7 @@ class TransferProgress:
         self._bytes.add(size, now_ns)
         self._partitions.add(partitions, now_ns)
 
-    def figures(self, partitions_left: float, now_ns: int) -> dict[str, int | None]:
+    def metrics(self, partitions_left: float, now_ns: int) -> dict[str, int | None]:
         """Return what ``status`` shows. An estimate is None while there is nothing to base it on."""
         covered, pace = self._partitions.total, self._partitions.rate(now_ns)
         return {

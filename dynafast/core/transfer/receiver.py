@@ -13,7 +13,7 @@ In step 4, the seat of a removed node is claimed instead (`dynafast.core.transfe
 every node that keeps any records of the partition.
 
 Writes meanwhile reach both nodes: quorums count the owner, and this node gets an extra copy. Every request has a
-deadline, bulk work waits for admission, and `figures` says why a transfer waits. Steps 2 and 3 pause while the disk is
+deadline, bulk work waits for admission, and `metrics` says why a transfer waits. Steps 2 and 3 pause while the disk is
 nearly full (`dynafast.core.transfer.space`).
 
 `steps` only says what comes next. `Copying` and `Seating` carry each step out, for many partitions at once.
@@ -34,7 +34,7 @@ from dynafast.protocol import Status
 from dynafast.storage.interface import Batch
 
 LOOK_NS = 20_000_000
-SHOWN_MAX = 100  # transfers in `figures`
+SHOWN_MAX = 100  # transfers in `metrics`
 
 
 def steps(transfer: Transfer) -> Steps:
@@ -153,7 +153,7 @@ class TransferReceiver(BackgroundTask):
             if not transfer.busy and transfer.seat is None:
                 transfer.restart(gift, giver)
 
-    def figures(self) -> dict[str, object]:
+    def metrics(self) -> dict[str, object]:
         """Return what ``status`` shows: the first hundred transfers to this node, and how many there are."""
         rows = []
         for partition in sorted(self._transfers)[:SHOWN_MAX]:
@@ -168,7 +168,7 @@ class TransferReceiver(BackgroundTask):
                 }
             )
         left = sum(1 - transfer.streamed for transfer in self._transfers.values())
-        progress = self._copying.progress.figures(left, self.runner.now_ns)
+        progress = self._copying.progress.metrics(left, self.runner.now_ns)
         obstacles = {"paused": PAUSED if self._paused else None, "waits_for": self._blockers.names}
         streaming = {**progress, **obstacles} if self._transfers else None
         return {"transfers": rows, "moving": len(self._transfers), "streaming": streaming}

@@ -103,7 +103,7 @@ class Scheduler:
         self._runner = runner
         self.transfers: dict[int, Transfer] = {}
         self.handlers: list[tuple[set[Step], Callable[[list[Transfer]], None]]] = []
-        self.bulk = Conversations(runner, BULK_MAX, answer_ms=PAGE_MS)
+        self.bulk = Conversations(runner, BULK_MAX, response_ms=PAGE_MS)
         self.urgent = Conversations(runner, URGENT_MAX, urgent=True)
         self._batches: set[tuple[Step, bytes]] = set()  # in flight, each with its peer
 

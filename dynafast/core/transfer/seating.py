@@ -5,7 +5,7 @@ being fetched, seats are asked for in groups, and claimed seats are taken in gro
 """
 
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE
-from dynafast.core.background.conversation import ANSWER_MS, Ask, Conversation
+from dynafast.core.background.conversation import RESPONSE_MS, Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
@@ -65,8 +65,8 @@ class Seating:
 
     def _ask_owner(self, giver: bytes, transfers: list[Transfer]) -> Conversation:
         cluster, peer = self._cluster, self._cluster.peers[giver]
-        answer = yield Ask(peer, Op.GIVE, [[one.partition for one in transfers], cluster.membership.removals()])
-        gifts = {seat.partition: seat for seat in reversed(cluster.seats.from_wire(answer))}
+        response = yield Ask(peer, Op.GIVE, [[one.partition for one in transfers], cluster.membership.removals()])
+        gifts = {seat.partition: seat for seat in reversed(cluster.seats.from_wire(response))}
         for transfer in transfers:
             gift = gifts.get(transfer.partition)
             if gift is None or cluster.seats.is_taken(gift) or not cluster.membership.is_member(giver):
@@ -88,7 +88,7 @@ class Seating:
         cluster, (partition, seat, _) = self._cluster, transfer.claimed
         transfer.claimed = None
         for id in sorted({*cluster.seats.holders(partition), *cluster.targets(partition)} - {cluster.own.id}):
-            self._runner.call(cluster.peers[id], Op.UNCLAIM, [[[partition, seat]]], ANSWER_MS, lambda *_: None)
+            self._runner.call(cluster.peers[id], Op.UNCLAIM, [[[partition, seat]]], RESPONSE_MS, lambda *_: None)
 
     def confirm(self, transfers: list[Transfer]) -> None:
         """Ask for consents once more before a claimed seat is taken: they may have lapsed during a long comparison."""
@@ -114,7 +114,7 @@ class Seating:
         self._serve_ns = now_ns + self._gather_ns
         for transfer in transfers:
             transfer.busy = True
-        self._runner.after_flush(lambda: self._synced(transfers))
+        self._runner.after_sync(lambda: self._synced(transfers))
 
     def _synced(self, transfers: list[Transfer]) -> None:
         taken: dict[Seat, Transfer] = {}

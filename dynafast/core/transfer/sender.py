@@ -38,7 +38,7 @@ from dynafast.storage.interface import Batch
 GIFTS_MAX = 1024  # partitions or seats in one GIVE or REMIND
 LOOK_NS = 100_000_000
 REMIND_NS = 1_000_000_000
-ANSWER_MS = 3_000
+RESPONSE_MS = 3_000
 
 
 class TransferSender(BackgroundTask):
@@ -96,7 +96,7 @@ class TransferSender(BackgroundTask):
             if peer is not None and peer.link is not None and to not in self._reminded:
                 self._reminded.add(to)
                 fields = [seats[:GIFTS_MAX], self.cluster.membership.removals()]
-                self.runner.call(peer, Op.REMIND, fields, ANSWER_MS, partial(self._answered, to))
+                self.runner.call(peer, Op.REMIND, fields, RESPONSE_MS, partial(self._answered, to))
 
     def _answered(self, to: bytes, _result: object, _error: object) -> None:
         self._reminded.discard(to)
@@ -131,10 +131,12 @@ class TransferSender(BackgroundTask):
         gives = runner.task(MemberChanges).is_surely_member() and may_seat(cluster, asker)
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
         batch = Batch()
-        answer: list[Seat] = []
+        response: list[Seat] = []
         gone: set[Seat] = set()
         modes: dict[int, tuple[int, bytes]] = {}
-        spoiled = cluster.replica.broken | {cluster.partition_of(key) for key in cluster.replica.damaged}
+        spoiled = cluster.replica.corrupt_partitions | {
+            cluster.partition_of(key) for key in cluster.replica.corrupt_keys
+        }
         for partition in partitions:
             promised = [
                 Seat(partition, seat, k) for seat, (to, k) in sorted(given.get(partition, {}).items()) if to == asker
@@ -147,13 +149,13 @@ class TransferSender(BackgroundTask):
                 given.setdefault(partition, {})[seat.seat] = (asker, seat.k + 1)
                 if len(cluster.seats.seats_of(cluster.own.id, partition)) == 1:
                     modes[partition] = (MODE_GIVEN, b"")
-            answer += promised
+            response += promised
         if gone:
             cluster.change_own(
                 batch, seats=[seat for seat in cluster.own_seats() if seat not in gone], given=given, modes=modes
             )
             runner.trace("seats.given", to=asker, count=len(gone))
-        runner.after_flush(lambda: connection.reply(id, [list(seat) for seat in answer]))
+        runner.after_sync(lambda: connection.reply(id, [list(seat) for seat in response]))
 
     def _seat_for(self, asker: bytes, partition: int) -> Seat | None:
         """Return the seat that this node may give to *asker*, or None."""

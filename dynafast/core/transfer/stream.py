@@ -44,7 +44,7 @@ class StreamServer(BackgroundTask):
     def _stream(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """STREAM [partition, after, round] -> [round, page, last key read, done, keys of corrupt records].
 
-        If *round* is higher than this node's own, this node first raises its own to it, as for READ.
+        If *epoch* is higher than this node's own, this node first raises its own to it, as for READ.
         """
         cluster = self.cluster
         match fields:
@@ -59,12 +59,12 @@ class StreamServer(BackgroundTask):
         reader = PageReader(cluster.replica, partition, after + b"\0" if after else start, end)
 
         def begin() -> None:
-            read = partial(self._read, connection, id, partition, reader, cluster.replica.round)
-            self.runner.answer_later(connection, id, read)
+            read = partial(self._read, connection, id, partition, reader, cluster.replica.epoch)
+            self.runner.respond_later(connection, id, read)
 
-        if epoch > cluster.replica.round:
-            cluster.follow_round(epoch)
-            self.runner.after_flush(begin)
+        if epoch > cluster.replica.epoch:
+            cluster.follow_epoch(epoch)
+            self.runner.after_sync(begin)
         else:
             begin()
 
@@ -74,7 +74,7 @@ class StreamServer(BackgroundTask):
             raise RefusedError("this node has no data for the partition", code="no-seat")
         reader.read(runner.admission.piece_size(runner.build_count))
         if not reader.over and reader.size < PAGE_BYTES and reader.count < PAGE_READS * runner.build_count:
-            runner.answer_later(connection, id, partial(self._read, connection, id, partition, reader, epoch))
+            runner.respond_later(connection, id, partial(self._read, connection, id, partition, reader, epoch))
             return
         runner.streamed.add(reader.size, runner.now_ns)
         reply = partial(connection.reply, id, [epoch, reader.take(), reader.last, reader.over, reader.corrupt])
@@ -93,8 +93,8 @@ def stream(
     replica = cluster.replica
     stale = 0
     while stale < TRIES_MAX:
-        answer = yield Ask(peer, Op.STREAM, [partition, after, replica.round])
-        epoch, page, last, over, corrupt = _page_of(task, answer, partition, after)
+        response = yield Ask(peer, Op.STREAM, [partition, after, replica.epoch])
+        epoch, page, last, over, corrupt = _page_of(task, response, partition, after)
         runner.streamed.add(len(page), runner.now_ns)
         link, merger = peer.link, PageMerger(replica, partition, after, page)
         while not merger.over:
@@ -103,7 +103,7 @@ def stream(
                 raise NotReachedError(f"the connection to {peer.name} was closed")
             if replica.mode(partition) == MODE_NONE:
                 raise RefusedError("this node no longer needs the partition", code="no-seat")
-            if epoch < replica.round:
+            if epoch < replica.epoch:
                 break
             with unlogged(replica):  # a stream brings no news, and consumers of the feed would read it all again
                 merger.merge(max(1, runner.admission.piece_size(runner.build_count) // MERGE_COST))
@@ -127,9 +127,9 @@ def share_below(cursor: bytes, partitions: int) -> float:
 
 
 def _page_of(
-    task: BackgroundTask, answer: object, partition: int, after: bytes
+    task: BackgroundTask, response: object, partition: int, after: bytes
 ) -> tuple[int, bytes, bytes, bool, list[bytes]]:
-    match answer:
+    match response:
         case [epoch, bytes(page), bytes(last), bool(over), [*corrupt]] if (
             is_uint(epoch)
             and (over or (last > after and task.cluster.partition_of(last) == partition))

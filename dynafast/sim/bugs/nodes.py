@@ -94,8 +94,8 @@ def _as_if_verified(method: Function, task: Any, *given: object) -> object:
 # ---- repair and garbage collection
 
 
-def _drop_undeliverable(go_on: Function, handoff: HintedHandoff, delivery: Any, now_ns: int) -> None:
-    go_on(handoff, delivery, now_ns)
+def _drop_undeliverable(advance: Function, handoff: HintedHandoff, delivery: Any, now_ns: int) -> None:
+    advance(handoff, delivery, now_ns)
     cluster, target = handoff.cluster, delivery.target
     entry = cluster.membership.entries.get(target)
     if entry is not None and entry.member and not cluster.peers[target].usable:
@@ -145,12 +145,12 @@ BUGS = {
         "power-cut-after-hints-were-delivered",
         (*LOST, *BACK, "receipts-true"),
         during(SyncServer, "_merge", WITHOUT_SYNC),
-        during(KeyCollection, "_answer_round", WITHOUT_SYNC),
+        during(KeyCollection, "_handle_round", WITHOUT_SYNC),
     ),
     "reap-targets-only": Bug(
         "hint-delivered-long-after-a-deletion", BACK, around(KeyCollection, "_objection", _hear_targets_only)
     ),
-    "late-frame": Bug("frame-delayed-past-a-reaping", BACK, instead(SyncServer, "_check_round", nothing)),
+    "late-frame": Bug("frame-delayed-past-a-reaping", BACK, instead(SyncServer, "_check_epoch", nothing)),
     "count-nodes": Bug(
         "write-at-a-node-that-gave-its-seat",
         (*LOST, *BACK, "quorum-met", "receipts-true", "story: one seat is no quorum"),
@@ -216,7 +216,7 @@ BUGS = {
         "repeated-after-a-reaping",
         (*BACK, "story: the retry is refused"),
         around(KeyCollection, "_due", lambda due, *given: (due(*given)[0], 0)),
-        instead(Barriers, "_next_epoch", lambda fences, _newest: fences.cluster.replica.round + 1),
+        instead(Barriers, "_next_epoch", lambda fences, _newest: fences.cluster.replica.epoch + 1),
         instead(_Verified, "is_covered", lambda *_: True),
     ),
     # The next bugs concern values that end.

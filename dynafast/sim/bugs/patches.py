@@ -95,4 +95,4 @@ def skipped(result: object = None) -> Function:
     return steps
 
 
-WITHOUT_SYNC = instead(BackgroundRunner, "after_flush", lambda _runner, done: done())
+WITHOUT_SYNC = instead(BackgroundRunner, "after_sync", lambda _runner, done: done())

@@ -157,6 +157,6 @@ def _is_healthy(host: Host) -> bool:
     cluster, requests = host.node.cluster, host.node.coordinator
     if not host.awake or requests.starting or requests.draining or cluster.clock.ahead:
         return False
-    if host.disk.full or host.disk.unreadable or cluster.replica.broken:
+    if host.disk.full or host.disk.unreadable or cluster.replica.corrupt_partitions:
         return False
     return not any(peer.full for peer in cluster.view.peers if peer.usable)

@@ -190,7 +190,7 @@ class Persistent:
         self._send()
 
     def _send(self) -> None:
-        if not self._sim.may_go_on() or self.request is None:
+        if not self._sim.may_continue() or self.request is None:
             self.done = True
             self._gateway.stop()
             return

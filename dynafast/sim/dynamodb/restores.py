@@ -157,7 +157,7 @@ MISHAPS: list[list[Request]] = [
 def rounds(sim: Simulation, load: Workload) -> Iterator[Request]:
     """Yield the operator's requests: rounds of export, mishap and restore, for as long as the users work."""
     random = sim.world.random("operator")
-    while sim.may_go_on():
+    while sim.may_continue():
         first, second = Backup(workload.TABLE), Backup(COPY)
         yield drop
         groups = [group for group in load.groups if not group.volatile][-GROUPS_COUNT:]

@@ -43,7 +43,7 @@ class User:
         self._left: dict[Gateway, Outcome] = {}
         self._sim, self._load, self._name = sim, load, name
         self._random = sim.world.random(f"user/{name}")
-        self._starts = 0
+        self._incarnations = 0
         self._gateway = self._new_gateway()
         self._task: Outcome | None = None
         self._kind, self._request = self._draw()
@@ -56,8 +56,8 @@ class User:
         return self._stopped and all(task.done or not gateway.alive for gateway, task in self._left.items())
 
     def _new_gateway(self) -> Gateway:
-        self._starts += 1
-        name = f"{self._name}.{self._starts}"
+        self._incarnations += 1
+        name = f"{self._name}.{self._incarnations}"
         gateway: Gateway = Gateway(self._sim, name, lambda: self._ended(gateway), lambda s: self._wait(gateway, s))
         return gateway
 
@@ -105,7 +105,7 @@ class User:
     def _send(self) -> None:
         if not self._gateway.alive:
             self._gateway = self._new_gateway()
-        if self._sim.may_go_on():
+        if self._sim.may_continue():
             operation = self._request(self._gateway.context())
             self._task = self._gateway.start(operation, partial(self._ended, self._gateway))
         else:

@@ -255,20 +255,20 @@ def check_promoted(source: Simulation, standby: Simulation, warnings: list[str])
 def rounds(sim: Simulation, subscriber: Subscriber) -> Iterator[Request]:
     """Yield the subscriber's requests, for as long as the users work."""
     random = sim.world.random("streams")
-    while sim.may_go_on():
+    while sim.may_continue():
         if not subscriber.periods or subscriber.periods[-1].ended != FOREVER:
             yield subscriber.enable
         chores: list[Request] = [janitor.rewrite, janitor.close]
         chores += [subscriber.scan, subscriber.read, subscriber.write_expired]
         yield from random.sample(chores, len(chores))
-        if random.random() < 0.3 and sim.may_go_on():
+        if random.random() < 0.3 and sim.may_continue():
             yield subscriber.disable
 
 
 def publish(sim: Simulation, gateways: list[Gateway]) -> None:
     """Start a publisher, and add its gateway to *gateways*. While the users work, it is replaced when it dies."""
     name = f"publisher.{len(gateways)}"
-    if sim.may_go_on():
+    if sim.may_continue():
         pause_ns = sim.world.random(name).randrange(3000 * MS)
         gateways.append(gateway := Gateway(sim, name, lambda: sim.world.after(pause_ns, publish, sim, gateways)))
         gateway.start(publisher.supervise(gateway.context(), lambda: True))

@@ -150,7 +150,7 @@ class OrdinaryCall(LibraryCall):
         return write
 
     def _note_response(self) -> None:
-        responses = (ticket.answer for ticket in self._tickets if isinstance(ticket.answer, (GetResult, PutResult)))
+        responses = (ticket.response for ticket in self._tickets if isinstance(ticket.response, (GetResult, PutResult)))
         response, now_ns = next(responses, None), self.scene.cluster.now_ns
         if isinstance(response, PutResult) and self._write is not None:
             self._write.acked, self._write.strict = now_ns, not response.receipt.fallbacks

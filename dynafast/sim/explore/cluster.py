@@ -103,8 +103,8 @@ class Machine:
             for connection in (dirty := core.take_dirty()):
                 if data := connection.take():
                     self.wires[connection].send(data)
-            if core.flush_wanted:
-                core.flushed(self.disk.end_flush(self.disk.begin_flush()))
+            if core.sync_wanted:
+                core.synced(self.disk.end_sync(self.disk.begin_sync()))
             elif not (dirty or core.requests_wait):
                 return
 
@@ -112,7 +112,7 @@ class Machine:
         """Let the requests in flight see that time has passed."""
         self.turn(self.core.sweep)
         if self.core.has_work:
-            self.turn(self.node.go_on)
+            self.turn(self.node.run_slice)
 
     def tick(self) -> None:
         """Let the background tasks do what is due."""

@@ -284,19 +284,19 @@ def slow_flush(sim: SimulatedCluster, rng: Random) -> str:
 def bad_flush(sim: SimulatedCluster, rng: Random) -> str:
     """Let the next flush of a disk fail. That ends the process, which starts again later."""
     host = _victim(sim, rng)
-    assume(host.flush_fails is None)
+    assume(host.sync_fails is None)
     away = a_while(rng)
 
     def fails() -> bool:
         if not _may_go_down(sim) or not Budget(sim).allows_lost_tail(host):
             return False
-        host.flush_fails = None
+        host.sync_fails = None
         sim.cut_power(host, silent=False)
         sim.heal_later(away, lambda: sim.restart(host))
         return True
 
-    host.flush_fails = fails
-    sim.heal_later(a_while(rng), lambda: setattr(host, "flush_fails", None))
+    host.sync_fails = fails
+    sim.heal_later(a_while(rng), lambda: setattr(host, "sync_fails", None))
     return host.name
 
 
@@ -343,6 +343,6 @@ def corrupt(sim: SimulatedCluster, rng: Random) -> str:
     assume(sim.options.replicas > 1 or budget.serves(host, history.key))
     assume(stored_as(history.key) in host.disk.object_keys())
     budget.strike(host, [history])
-    assume(host.disk.damage(stored_as(history.key)))
-    sim.damaged.add(history.key)
+    assume(host.disk.corrupt_record(stored_as(history.key)))
+    sim.corrupt_keys.add(history.key)
     return f"{label(history.key)} on {host.name}"

@@ -20,9 +20,9 @@ from dynafast.sim.machines.joining import Joiner
 from dynafast.sim.machines.network import Owner
 from dynafast.sim.machines.world import MS, SECOND
 
-ANSWER_NS = 10 * SECOND
+RESPONSE_NS = 10 * SECOND
 AGAIN_NS = SECOND
-TIDY_NS = 5 * SECOND
+RECONCILE_NS = 5 * SECOND
 HUNG_NS = 4 * SECOND  # how long `reweigh` holds up a link: less than the most patient clients wait
 MORE_NODES = 3  # so many nodes more than at the start may join
 FINAL = frozenset({"too-few-hosts", "would-lose", "unknown-node", "leaving"})  # refusals that end a removal
@@ -41,7 +41,7 @@ class OperatorRequest(Owner):
         self._reader = FrameReader()
         self._message = frame([int(op), 1, *fields])
         sim.network.connect(self, at.name, at.listening, self._connected)
-        sim.world.after(ANSWER_NS, self._end, None)
+        sim.world.after(RESPONSE_NS, self._end, None)
 
     def _end(self, answer: list[Any] | None) -> None:
         done, self._done = self._done, None
@@ -231,7 +231,7 @@ def backup(sim: SimulatedCluster, rng: Random) -> str:
     last = next(entry for entry in identity.load_entries(kept[1]) if entry.id == host.id)
     same = host.disk.boot == kept[1].boot  # the node has not started since the copy was made
     told = host.node.cluster.own.digest != last.digest  # but has told others something that the copy lacks
-    has_collected = host.node.cluster.replica.round != identity.load_round(kept[1])
+    has_collected = host.node.cluster.replica.epoch != identity.load_epoch(kept[1])
     assume(not told and not has_collected if same else _is_known_after(sim, host, last))
     _destroy(sim, host)
     if same:
@@ -250,7 +250,7 @@ def _is_known_after(sim: SimulatedCluster, host: Host, last: Entry) -> bool:
     return any(entry is not None and entry.generation > last.generation for entry in entries)
 
 
-def tidy(sim: SimulatedCluster, strangers: frozenset[str] = frozenset()) -> None:
+def reconcile_members(sim: SimulatedCluster, strangers: frozenset[str] = frozenset()) -> None:
     """Make the machines that operators count as members agree with the real members, again and again.
 
     They differ if a node died after it had accepted a removal and before it told others, or if a removal by name met an
@@ -281,7 +281,7 @@ def tidy(sim: SimulatedCluster, strangers: frozenset[str] = frozenset()) -> None
             else:
                 host.counts, host.doomed = True, False
                 sim.welcome(host)
-    sim.world.after(TIDY_NS, tidy, sim, frozenset(unknown))
+    sim.world.after(RECONCILE_NS, reconcile_members, sim, frozenset(unknown))
 
 
 def start_over(sim: SimulatedCluster, host: Host, *, replaced: str | None) -> None:

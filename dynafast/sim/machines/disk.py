@@ -79,7 +79,7 @@ class Disk(MemoryStore):
             raise StoreError("input/output error")
         return super().get(key)
 
-    def glance(self, key: bytes) -> bytes | Place | None:
+    def peek(self, key: bytes) -> bytes | Place | None:
         """See `Store`."""
         return ON_DISK if key not in self.staged and self.away() else self.get(key)
 
@@ -112,11 +112,11 @@ class Disk(MemoryStore):
 
     # ---- flushes that take time
 
-    def begin_flush(self) -> tuple[int, int]:
-        """Return a mark for `end_flush`: what a flush that begins now will cover."""
+    def begin_sync(self) -> tuple[int, int]:
+        """Return a mark for `end_sync`: what a flush that begins now will cover."""
         return len(self._undo), self._accepted_bytes
 
-    def end_flush(self, mark: tuple[int, int]) -> int:
+    def end_sync(self, mark: tuple[int, int]) -> int:
         """End a flush: what it covered is durable now. Return the sequence number up to which that is."""
         covered, self._synced_bytes = mark
         del self._undo[:covered]
@@ -156,12 +156,12 @@ class Disk(MemoryStore):
 
     def durable(self, key: bytes) -> bytes | None:
         """Return the object that a power loss now would leave for certain, or None. Raises CorruptRecordError."""
-        stored = self._flushed(key, self._stored[Family.OBJECTS].get(key))
+        stored = self._as_synced(key, self._stored[Family.OBJECTS].get(key))
         return None if stored is None else unseal(key, stored)
 
     def present(self, key: bytes) -> bytes | None:
         """Return the object as last written, flushed or not, or None. Raises CorruptRecordError."""
-        return self.peek(Family.OBJECTS, key)
+        return self.last_written(Family.OBJECTS, key)
 
     def copies(self, key: bytes) -> list[tuple[bytes, bool]]:
         """Return the object as last written, and as a power loss would leave it if that is another one.
@@ -169,18 +169,18 @@ class Disk(MemoryStore):
         Each is ``(data, certain)``: *certain* says whether it would survive a power loss. Damaged objects are left out.
         """
         present = self._stored[Family.OBJECTS].get(key)
-        flushed = self._flushed(key, present) if self._undo else present
+        flushed = self._as_synced(key, present) if self._undo else present
         both = [(present, True)] if flushed is present else [(present, False), (flushed, True)]
         return [(data, sure) for stored, sure in both if stored and isinstance(data := try_unseal(key, stored), bytes)]
 
-    def _flushed(self, key: bytes, present: bytes | None) -> bytes | None:
+    def _as_synced(self, key: bytes, present: bytes | None) -> bytes | None:
         for before in self._undo:
             for family, changed, stored in before:
                 if changed == key and family is Family.OBJECTS:
                     return stored
         return present
 
-    def peek(self, family: Family, key: bytes) -> bytes | None:
+    def last_written(self, family: Family, key: bytes) -> bytes | None:
         """Return an entry of any family as last written, or None."""
         stored = self._stored[family].get(key)
         return None if stored is None else unseal(key, stored)
@@ -199,7 +199,7 @@ class Disk(MemoryStore):
 
     # ---- damage and copies
 
-    def damage(self, key: bytes) -> bool:
+    def corrupt_record(self, key: bytes) -> bool:
         """Flip a bit of the object under *key*; return False if there is no intact object."""
         stored = self._stored[Family.OBJECTS].get(key)
         if stored is None or not isinstance(try_unseal(key, stored), bytes):

@@ -63,7 +63,7 @@ class Host:
         self.starved = False  # whether background work that waits for a slice gets none
         self.slow = 1  # how many times longer flushes and reads take
         self.slow_until_ns = 0  # when the last of those that were slowed ends, which may be after the fault
-        self.flush_fails: Callable[[], bool] | None = None  # called after a flush; True: it failed, the process ended
+        self.sync_fails: Callable[[], bool] | None = None  # called after a flush; True: it failed, the process ended
         self.lives = 0  # how many processes have run here
         self.stopped_ns = -1  # when the last of them ended
         self.ended: str | None = None  # why the node has ended itself (see `ClusterState.ended`)
@@ -109,9 +109,9 @@ class Host:
         self.skew_ms = skew_ms
         self.clocks.system_clock_set(self.name, skew_ms * MS)
 
-    def flush_ns(self) -> int:
+    def sync_ns(self) -> int:
         """Draw how long a flush takes."""
-        return self._slowed(int(self.options.flush_us * US * (0.5 + self._rng.random())))
+        return self._slowed(int(self.options.sync_us * US * (0.5 + self._rng.random())))
 
     def read_ns(self) -> int:
         """Draw how long one half of a read takes (see `Process._read`)."""
@@ -274,7 +274,7 @@ class Process:
         self.told_ns = -1 if host.ended == "removed" else NEVER  # when it heard of its removal; -1: before this life
         self.alive = True
         self.paused = False
-        self.flushing = False
+        self.syncing = False
         self._in_gap = False
         self.disturbed_ns = -1  # when it was last paused or resumed
         self._rng = host.world.random(f"node/{host.name}/{host.lives}")
@@ -313,13 +313,13 @@ class Process:
         )
         self.node.process = self
         self.id = own.id
-        self._duties = TickLoop(
+        self._tick_loop = TickLoop(
             self.node,
             uniform=self._rng.uniform,
             interval=None if host.options.group else SyncInterval(host.options.interval_bytes),
             pump=self.pump,
             dial=self._dial,
-            flush=self._flush,
+            sync=self._sync,
             ended=self._has_ended,
         )
         self._core = self.node.coordinator  # `pump` asks it at every event: a shortcut saves time
@@ -414,14 +414,14 @@ class Process:
             dirty = self._core.take_dirty()
         if self.request_ns or self._core.requests_wait:
             self._plan_round()
-        if self._core.flush_wanted:
-            self._flush()
+        if self._core.sync_wanted:
+            self._sync()
         while self._core.reads_wanted and self.reading < READS_MAX:
             self.reading += 1
             self._after(self.host.read_ns(), self._read, self.node.take_reads())
         if self._core.has_work and not self._in_gap:
             self._in_gap = True
-            self._after(GAP_MS * MS, self._go_on)
+            self._after(GAP_MS * MS, self._run_slice)
         if self._may_wake:
             self._wake_if_needed()
 
@@ -521,7 +521,7 @@ class Process:
         work = self.node.computations.take()
         if work is not None:
             work.done(work.run())
-        if self._duties.tick(self.world.now):
+        if self._tick_loop.tick(self.world.now):
             self._finish()
             return
         self._tick_after(max(TICK_NS, self._sleep.after_tick()))
@@ -546,9 +546,9 @@ class Process:
             return
         if end is None:
             if self.alive:
-                self._duties.dialler.failed(peer, self.world.now)
+                self._tick_loop.dialler.failed(peer, self.world.now)
             return
-        self._duties.dialler.connected(peer)
+        self._tick_loop.dialler.connected(peer)
         if not self.alive or not end.open or peer not in self.node.wanted():
             self.network.close(end)
             return
@@ -558,18 +558,18 @@ class Process:
 
     # ---- flushes
 
-    def _flush(self) -> None:
-        if not self.flushing:
-            self.flushing = True
-            self._after(self.host.flush_ns(), self._flushed, self.disk.begin_flush())
+    def _sync(self) -> None:
+        if not self.syncing:
+            self.syncing = True
+            self._after(self.host.sync_ns(), self._synced, self.disk.begin_sync())
 
-    def _flushed(self, mark: tuple[int, int]) -> None:
-        self.flushing = False
-        if self.host.flush_fails is not None and self.host.flush_fails():
+    def _synced(self, mark: tuple[int, int]) -> None:
+        self.syncing = False
+        if self.host.sync_fails is not None and self.host.sync_fails():
             return
-        sequence = self.disk.end_flush(mark)
+        sequence = self.disk.end_sync(mark)
         self.at()
-        self.node.flushed(sequence)
+        self.node.synced(sequence)
         self.pump()
 
     # ---- reads
@@ -586,11 +586,11 @@ class Process:
         self.node.read(keys, found)
         self.pump()
 
-    def _go_on(self) -> None:
+    def _run_slice(self) -> None:
         self._in_gap = False
         self.at()
         if not self.host.starved:
-            self.node.go_on()
+            self.node.run_slice()
         self.pump()
 
     def _stopwatch(self) -> tuple[int, int]:
@@ -620,10 +620,10 @@ class Process:
 
     def stop(self, then: Callable[[], None] | None = None) -> None:
         """As at SIGTERM, take no new requests, and end after those in flight or a timeout. Then call *then*."""
-        if not self._duties.stopping:
+        if not self._tick_loop.stopping:
             self.world.trace(f"stop {self.place}")
             self._stopped = then
-            self._duties.stop(self.world.now)
+            self._tick_loop.stop(self.world.now)
             if self._may_wake:
                 self._tick_after(TICK_NS)
 

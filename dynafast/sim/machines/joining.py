@@ -5,7 +5,7 @@ from functools import partial
 
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
-from dynafast.core.membership.join import answer_in, asking, enter
+from dynafast.core.membership.join import asking, enter, response_in
 from dynafast.errors import RefusedError
 from dynafast.shell.joining import TRY_NS, Seeds
 from dynafast.sim.machines.host import Host
@@ -68,7 +68,7 @@ class Joiner(Owner):
             return
         for message in self._reader.feed(data):
             try:
-                answer = answer_in(message)
+                answer = response_in(message)
             except RefusedError as error:
                 self._host.network.close(end)
                 if self._seeds.may_pass(error.code, self._host.world.now):

@@ -131,8 +131,8 @@ def range_of_a_half_done_change(cluster: ScenarioCluster, *, read: Read = _range
 def ballot_from_an_earlier_round(cluster: ScenarioCluster) -> None:
     """A ballot arrives after a round, which may have deleted the record that the ballot is about."""
     host = cluster.holders(KEY)[0]
-    before = host.node.cluster.replica.round
-    host.node.cluster.replica.raise_round(_ballot(cluster, 0))
+    before = host.node.cluster.replica.epoch
+    host.node.cluster.replica.raise_epoch(_ballot(cluster, 0))
     cluster.expect(
         _prepare(cluster, host, _ballot(cluster, 1), number=before) == "stale-round", "the ballot is refused"
     )
@@ -143,8 +143,8 @@ def healed_voter(cluster: ScenarioCluster) -> None:
     one, two, _ = cluster.holders(KEY)
     cluster.change(one, NAME, "set", b"before")
     cluster.rest()
-    before = two.node.cluster.replica.round
-    one.disk.damage(OBJECT_KEY)
+    before = two.node.cluster.replica.epoch
+    one.disk.corrupt_record(OBJECT_KEY)
     cluster.restart(one)
     _get(cluster, one)
     cluster.rest()
@@ -412,12 +412,12 @@ def _send(cluster: ScenarioCluster, host: Host, op: Op, *fields: Any) -> str:
 
 
 def _prepare(cluster: ScenarioCluster, host: Host, ballot: int, *, number: int | None = None) -> str:
-    return _send(cluster, host, Op.PREPARE, KEY, host.node.cluster.replica.round if number is None else number, ballot)
+    return _send(cluster, host, Op.PREPARE, KEY, host.node.cluster.replica.epoch if number is None else number, ballot)
 
 
 def _accept(cluster: ScenarioCluster, host: Host, ballot: int, value: bytes) -> str:
     record = accepted_record(Register(value, version=ballot), ballot + 1)
-    return _send(cluster, host, Op.ACCEPT, KEY, host.node.cluster.replica.round, loads(record.encode()))
+    return _send(cluster, host, Op.ACCEPT, KEY, host.node.cluster.replica.epoch, loads(record.encode()))
 
 
 def _repair(source: Host, host: Host) -> None:
@@ -500,7 +500,7 @@ def epoch_rises_at_one_of_two(cluster: ScenarioCluster) -> None:
     cluster.rest()
     replica = first.node.cluster.replica
     for turn in range(40):
-        cluster.world.after(turn * MS // 10, lambda: replica.raise_round(replica.round + 1))
+        cluster.world.after(turn * MS // 10, lambda: replica.raise_epoch(replica.epoch + 1))
         cluster.expect(_count(cluster, first, b"new-%d" % turn) == 1, "the change is done")
         cluster.wait(0.01)
 

@@ -114,11 +114,11 @@ def saved_time_a_year_ahead(cluster: ScenarioCluster) -> None:
     cluster.put(next(other for other in cluster.holders(key) if other is not host), key, b"another")
     cluster.wait(2)
     cluster.expect(not any(_is_ahead(cluster, other) for other in others), "no peer follows its time")
-    cluster.expect(all(other.node.cluster.replica.round < epoch for other in others), "no peer follows its epoch")
+    cluster.expect(all(other.node.cluster.replica.epoch < epoch for other in others), "no peer follows its epoch")
     reset_clock(host)
     cluster.restart(host)
     cluster.wait(2)
-    cluster.expect(host.node.cluster.replica.round >= epoch, "the epoch is not lowered")
+    cluster.expect(host.node.cluster.replica.epoch >= epoch, "the epoch is not lowered")
     cluster.expect(cluster.change(host, KEY, "get")[2][0] == b"held", "the lock is still held")
     check_recovered(cluster.sim)
 
@@ -184,12 +184,12 @@ def leader_of_gc_loses_its_clock(cluster: ScenarioCluster) -> None:
     cluster.put(first, KEY, None, cluster.put(first, KEY, b"value", w=3), w=3)
     leader = next(host for host in cluster.hosts if host.node.cluster.view.holders[cluster.partition(KEY)][0].me)
     cluster.until(lambda: cluster.operate(leader, Op.STATUS, None)[2]["tombstones"]["waiting"], "the tombstone waits")
-    epoch = leader.node.cluster.replica.round
+    epoch = leader.node.cluster.replica.epoch
     cluster.sim.clocks.allow(YEAR_MS * MS)
     leader.running.jump(YEAR_MS * MS)
     cluster.wait(10)
     cluster.expect(not leader.node.cluster.clock.verified, "the clock is not verified")
-    cluster.expect(leader.disk.object_keys() and leader.node.cluster.replica.round == epoch, "it leads no collection")
+    cluster.expect(leader.disk.object_keys() and leader.node.cluster.replica.epoch == epoch, "it leads no collection")
     reset_clock(leader)
     cluster.restart(leader)
     cluster.wait(2)
@@ -251,7 +251,7 @@ def _poison(cluster: ScenarioCluster, host: Host, *, epoch: bool) -> int:
     """Stop a node, and leave its disk as a clock does that is a year ahead. Return that time."""
     time = _true_time(cluster) + from_ms(YEAR_MS)
     if epoch:
-        host.node.cluster.replica.raise_round(time)
+        host.node.cluster.replica.raise_epoch(time)
     identity.save_clock(host.disk, time, 0)
     cluster.sim.clocks.allow(YEAR_MS * MS)
     host.kill()
@@ -268,4 +268,4 @@ def _collect(cluster: ScenarioCluster, key: bytes) -> None:
 
 def _raise_epoch(cluster: ScenarioCluster) -> None:
     for host in cluster.hosts:
-        host.node.cluster.replica.raise_round(host.node.cluster.replica.round + 1)
+        host.node.cluster.replica.raise_epoch(host.node.cluster.replica.epoch + 1)

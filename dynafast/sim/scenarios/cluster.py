@@ -22,7 +22,7 @@ from dynafast.sim.run import SETUP_NS, Simulation, seldom_collected
 
 _Function = TypeVar("_Function", bound=Callable[..., None])
 USUAL: dict[str, Any] = {"partitions": 8, "replicas": 3, "r": 2, "w": 2, "group": True, "keys": 0, "pieces": 0.0}
-USUAL |= {"latency_us": 200, "jitter_us": 100, "flush_us": 500}
+USUAL |= {"latency_us": 200, "jitter_us": 100, "sync_us": 500}
 KEY = b"key"
 NOTICED_S = 7  # by then, nodes have given up a peer that does not respond
 COLLECTED_S = 60  # by then, a tombstone is collected on every disk

@@ -176,7 +176,7 @@ def piece_cut_beside_a_corrupt_record(cluster: ScenarioCluster) -> None:
     corrupt, border = next((one, other) for one, other in pairwise(keys) if _is_border(other) and not _is_border(one))
     host = _fill(cluster, [key for key in keys if key != border])
     host.node.runner.build_count = BUILD_COUNT  # so that one read has both
-    host.disk.damage(corrupt)
+    host.disk.corrupt_record(corrupt)
     cluster.put(host, border[8:], b"value", w=3)
     cluster.wait(5)
     cluster.expect(isinstance(host.disk.get_many([corrupt])[0], bytes), "the record is found and repaired")

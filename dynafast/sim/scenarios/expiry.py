@@ -131,7 +131,7 @@ def expiry_below_a_promise(cluster: ScenarioCluster) -> None:
 def expiry_from_an_earlier_epoch(cluster: ScenarioCluster) -> None:
     """A page arrives after a new GC epoch, before which another seat may have lost its vote."""
     host, state = cluster.holders(KEY)[1], _plant(cluster, age_s=0)
-    host.node.cluster.replica.raise_round(1)
+    host.node.cluster.replica.raise_epoch(1)
     cluster.expect(_ask_promise(cluster, host, _ballot(cluster, 0), state) == "stale-round", "the page is refused")
 
 

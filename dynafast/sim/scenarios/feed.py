@@ -58,7 +58,7 @@ class FeedCluster(ScenarioCluster):
     def propose(self, key: bytes, state: Register, ballot: int) -> None:
         """Let the first node ask the others to accept a state of an atomic key, and do not wait for them."""
         node = self.hosts[0].node
-        fields = [key, node.cluster.replica.round, loads(accepted_record(state, ballot).encode())]
+        fields = [key, node.cluster.replica.epoch, loads(accepted_record(state, ballot).encode())]
         for host in self.hosts[1:]:
             node.runner.call(node.cluster.peers[host.id], Op.ACCEPT, fields, 1000, lambda *_: None)
 
@@ -68,7 +68,7 @@ class FeedCluster(ScenarioCluster):
         for host in self.hosts:
             host.kill()
             host.disk.lose_power(None)
-        self.sim.options.flush_us = 500
+        self.sim.options.sync_us = 500
         self.restart(*self.hosts)
 
     def trim(self, *hosts: Host) -> None:
@@ -89,7 +89,7 @@ class FeedCluster(ScenarioCluster):
 def power_cut_after_a_poll(cluster: FeedCluster) -> None:
     """Polls pass over entries that are not synced, and all nodes lose power. The saved cursor stays valid."""
     cluster.follow(1)
-    cluster.sim.options.flush_us = 100_000_000
+    cluster.sim.options.sync_us = 100_000_000
     cluster.send_put(b"other", b"value")
     cluster.follow(0.5)
     cluster.cut_power()
@@ -102,7 +102,7 @@ def power_cut_after_a_read(cluster: FeedCluster) -> None:
     cluster.wait(1)
     cluster.follower.start(lambda _page: 100 * MS)
     cluster.world.run(cluster.world.now + 50 * MS)
-    cluster.sim.options.flush_us = 100_000_000
+    cluster.sim.options.sync_us = 100_000_000
     cluster.send_put(KEY, b"lost")
     cluster.wait(2)
     cluster.cut_power()
@@ -142,7 +142,7 @@ def write_back_after_gc(cluster: FeedCluster) -> None:
     replica = one.node.cluster.replica
     record = replica.read(cluster.stored(KEY))
     assert record is not None
-    fields = [replica.round, [[cluster.stored(KEY), record.encode()]]]
+    fields = [replica.epoch, [[cluster.stored(KEY), record.encode()]]]
     cluster.put(one, KEY, None, seen)
     cluster.until(lambda: not any(host.disk.object_keys() for host in cluster.hosts), "the tombstone is collected")
     one.node.runner.task(FeedReads).ask(one.node.cluster.peers[two.id], Op.CONFIRM, fields, lambda *_: None)

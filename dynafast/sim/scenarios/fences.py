@@ -77,7 +77,7 @@ class _Deletion:
         """Have a node read its record for the second replica. Return a function that lets this MERGE arrive."""
         record = _replica(sender).read(self.key)
         assert record is not None
-        fields = [self.partition, _replica(sender).round, [[self.key, record.encode()]]]
+        fields = [self.partition, _replica(sender).epoch, [[self.key, record.encode()]]]
 
         def arrive() -> None:
             peer = sender.node.cluster.peers[self.second.id]
@@ -136,7 +136,7 @@ def verified_after_the_fence(cluster: ScenarioCluster) -> None:
     cluster.wait(1.8)
     other.slow = 100  # so that its result can be held back
     other.node.runner.task(Barriers).begin(epoch := other.node.coordinator.time)
-    cluster.as_soon_as(lambda: all(_replica(host).round == epoch for host in cluster.hosts), "all enter the fence")
+    cluster.as_soon_as(lambda: all(_replica(host).epoch == epoch for host in cluster.hosts), "all enter the fence")
     cluster.sim.network.clog(*(held := cluster.sim.network.between(other.name, deletion.leader.name)))
     arrive = deletion.delayed_frame(deletion.last)
     _replica(deletion.last).merge(deletion.key, deletion.tombstone)
@@ -152,7 +152,7 @@ def healed_before_the_fence(cluster: ScenarioCluster) -> None:
     """A verified tombstone becomes corrupt, and an older copy replaces it."""
     deletion = _verified(cluster)
     repair = deletion.last.node.runner.task(CorruptionRepair)
-    deletion.last.disk.damage(deletion.key)
+    deletion.last.disk.corrupt_record(deletion.key)
     repair._lost.add(deletion.key)
     repair.offer(deletion.key, deletion.old)
     deletion.fence()
@@ -240,7 +240,7 @@ def epoch_adopted_before_the_fence(cluster: ScenarioCluster) -> None:
     """A fallback adopts the epoch early and sends its hint twice. One copy is confirmed, so it reports nothing."""
     deletion, [other] = _verified(cluster), cluster.others(KEY)
     _replica(other).merge(deletion.key, deletion.old, deletion.second.id)
-    _replica(other).raise_round(epoch := other.node.coordinator.time)
+    _replica(other).raise_epoch(epoch := other.node.coordinator.time)
     arrive = deletion.delayed_frame(other)
     _replica(other).hints.end(deletion.second.id, deletion.key, deletion.old.digest())
     deletion.fence(epoch)
@@ -273,7 +273,7 @@ def former_owner_at_the_fence(cluster: ScenarioCluster) -> None:
 def corrupt_at_the_fence(cluster: ScenarioCluster) -> None:
     """A verified tombstone is corrupt at the fence. Its repair may already have fetched an older copy."""
     deletion = _verified(cluster)
-    deletion.last.disk.damage(deletion.key)
+    deletion.last.disk.corrupt_record(deletion.key)
     _replica(deletion.last).scan(deletion.partition, b"", 1)
     deletion.fence()
     deletion.expect_kept()
@@ -337,7 +337,7 @@ def repair_during_a_reap(cluster: ScenarioCluster) -> None:
     """One replica cannot reap yet, and repair sends its tombstone to one that has. It must not spread again."""
     deletion = _verified(cluster)
     deletion.leader.node.runner.task(Barriers).begin(epoch := deletion.leader.node.coordinator.time)
-    cluster.as_soon_as(lambda: _replica(deletion.last).round == epoch, "the replica enters the fence")
+    cluster.as_soon_as(lambda: _replica(deletion.last).epoch == epoch, "the replica enters the fence")
     cluster.fill_disks(deletion.last)
     cluster.wait(2)
     deletion.delayed_frame(deletion.last)()

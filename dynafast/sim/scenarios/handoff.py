@@ -114,13 +114,13 @@ def record_corrupted_while_its_seat_moves(cluster: ScenarioCluster) -> None:
     take._next_ns = 0
     cluster.as_soon_as(lambda: cluster.partition(key) in giver.node.cluster.given, "the seat is given")
     taker.kill()
-    cluster.expect(giver.disk.damage(cluster.stored(key)), "the giver still has the record")
+    cluster.expect(giver.disk.corrupt_record(cluster.stored(key)), "the giver still has the record")
     giver.restart()
     cluster.sim.read_from_disk(giver, key)
     replica = giver.node.cluster.replica
-    cluster.expect(replica.damaged, "the corruption is found")
+    cluster.expect(replica.corrupt_keys, "the corruption is found")
     cluster.bury(taker, at=giver, after_s=5)  # now the seat must return to the giver
-    cluster.until(lambda: not replica.damaged, "the record is repaired", 15 * SECOND)
+    cluster.until(lambda: not replica.corrupt_keys, "the record is repaired", 15 * SECOND)
 
 
 def write_missed_without_a_hint(cluster: ScenarioCluster) -> None:
@@ -163,7 +163,7 @@ def page_merged_over_a_corrupt_record(cluster: ScenarioCluster) -> None:
     joiner, seen = _hold_pages(cluster)
     written = _write_again(cluster, joiner, seen)
     for key in written:
-        joiner.disk.damage(key)
+        joiner.disk.corrupt_record(key)
     _merge_pages(cluster, joiner)
     cluster.expect(all(_values(joiner).get(key) != [b"old"] for key in written), "the page has replaced no newer value")
 
@@ -190,7 +190,7 @@ def crashes_inside_streams(cluster: ScenarioCluster) -> None:
     for turn in range(4):
         count = len(joiner.disk.object_keys()) + 10
         cluster.as_soon_as(lambda count=count: joiner.up and len(joiner.disk.object_keys()) >= count, "records arrive")
-        cluster.expect(joiner.node.runner.task(TransferReceiver).figures()["moving"], "the crash comes inside a stream")
+        cluster.expect(joiner.node.runner.task(TransferReceiver).metrics()["moving"], "the crash comes inside a stream")
         victim = cluster.hosts[turn] if turn % 2 else joiner
         victim.lose_power()
         cluster.world.after(SECOND, victim.start)

@@ -74,7 +74,7 @@ def page_meets_a_higher_promise(pair: Pair) -> None:
 
 def power_cut_within_a_page(pair: Pair) -> None:
     """All nodes lose power as soon as they have promised the ballot of a page. A majority keeps the promise."""
-    pair.at(pair.target).target.options.flush_us = 300_000
+    pair.at(pair.target).target.options.sync_us = 300_000
 
     def cut() -> None:
         with stalled(_Request, "begin"):  # a retry would make new promises

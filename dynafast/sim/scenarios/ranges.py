@@ -43,7 +43,7 @@ def range_while_a_tombstone_is_collected(cluster: ScenarioCluster) -> None:
     stale.disk.full = False
     cluster.until(lambda: not any(cluster.stores(host, ITEM) for host in others), "the tombstone is collected")
     for host in others:
-        del host.node.answer_request
+        del host.node.handle_request
     for respond in held:
         respond()
     cluster.until(lambda: answers, "the range read ends")
@@ -60,8 +60,8 @@ def _miss_delete(cluster: ScenarioCluster) -> Host:
 
 
 def _hold_slices(host: Host, held: list[Callable[[], None]]) -> None:
-    """Let a node put each SLICE into *held*, as a function that handles it, until its `answer_request` is deleted."""
-    answer = host.node.answer_request
+    """Let a node put each SLICE into *held*, as a function that handles it, until its `handle_request` is deleted."""
+    answer = host.node.handle_request
 
     def hold(connection: Any, op: int, id: int, fields: list[Any]) -> None:
         if op == Op.SLICE:
@@ -69,7 +69,7 @@ def _hold_slices(host: Host, held: list[Callable[[], None]]) -> None:
         else:
             answer(connection, op, id, fields)
 
-    host.node.answer_request = hold  # type: ignore[method-assign]
+    host.node.handle_request = hold  # type: ignore[method-assign]
 
 
 def _names(cluster: ScenarioCluster, host: Host, **options: object) -> list[bytes]:

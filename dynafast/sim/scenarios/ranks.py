@@ -109,7 +109,7 @@ def overwrite_beside_a_replica_in_an_old_epoch(cluster: ScenarioCluster) -> None
     cluster.fill_disks(full)
     _Sender(cluster, b"second", ahead_ms=AHEAD_MS, overwrite=True).expect(home, "ok")
     for host in home, other:
-        host.node.cluster.replica.raise_round(full.node.cluster.replica.round + 1)
+        host.node.cluster.replica.raise_epoch(full.node.cluster.replica.epoch + 1)
     _Sender(cluster, b"third", overwrite=True, w=3).expect(home, "late", "ok")
     expect_outcome(cluster, b"third")
 
@@ -124,20 +124,20 @@ def retry_across_an_epoch(cluster: ScenarioCluster) -> None:
     first = _Sender(cluster, b"first", overwrite=True)
     first.expect(home, "ok")
     cluster.rest()
-    epoch = home.node.cluster.replica.round + 1
+    epoch = home.node.cluster.replica.epoch + 1
 
     def begin_epoch_at_a_store(_end: End, data: bytes) -> None:
         if any(message[0] == Op.STORE for message in FrameReader().feed(data)):
             cluster.sim.network.watch = None
             for host in others:
-                host.node.cluster.replica.raise_round(epoch)
+                host.node.cluster.replica.raise_epoch(epoch)
 
     cluster.sim.network.watch = begin_epoch_at_a_store
     first.send(home, repeat=True)
     cluster.as_soon_as(lambda: cluster.sim.network.watch is None, "the retry is replicated")
     _Sender(cluster, b"second", overwrite=True).expect(home, "ok")
     cluster.expect(first.outcome() == "ok", "the retry is acknowledged")
-    cluster.expect(home.node.cluster.replica.round >= epoch, "the home has followed the epoch")
+    cluster.expect(home.node.cluster.replica.epoch >= epoch, "the home has followed the epoch")
     expect_outcome(cluster, b"second")
 
 

@@ -232,7 +232,7 @@ def restore_without_majority(pair: Pair) -> None:
 
 def power_cut_after_a_restore(pair: Pair) -> None:
     """All nodes lose power as soon as a state is applied. It survives."""
-    pair.target.options.flush_us = 300_000
+    pair.target.options.sync_us = 300_000
     pair.call(pair.target, restoring(KEY, timeout=2))
     pair.at(pair.target).cut_power()
     pair.has(pair.target, [b"restored"])
@@ -321,7 +321,7 @@ def failover_before_a_handoff(pair: Pair) -> None:
 
 def standby_restarts_and_grows(pair: Pair) -> None:
     """A cluster loses power as soon as it is a standby, and then a node joins. No node takes a write."""
-    pair.at(pair.target).target.options.flush_us = 300_000
+    pair.at(pair.target).target.options.sync_us = 300_000
     pair.call(pair.target, Call.demote)
     pair.cut_power()
     pair.wait(1)

@@ -176,7 +176,7 @@ def run(source: Simulation) -> Phases:
     processes: list[JobProcess] = []
 
     def schedule() -> None:
-        if not source.may_go_on():
+        if not source.may_continue():
             return
         world.after(rng.randrange(SECOND), schedule)
         if processes and not processes[-1].is_over:

@@ -149,7 +149,7 @@ class Client(Program):
             yield Sleep(self._pause())
             while self._sim.is_lull:
                 yield Sleep(LULL_POLL_NS)
-            if not self._sim.may_go_on():
+            if not self._sim.may_continue():
                 self.core.close()
                 return
             if self._habits.listing and self._wishes.random() < self._habits.listing:

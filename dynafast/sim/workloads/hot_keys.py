@@ -57,7 +57,7 @@ class HotKeys:
 
     def _life(self, user: Program, rng: Random, *, uses_redis: bool) -> Script[None]:
         sim, connection = self._sim, None
-        while sim.may_go_on():
+        while sim.may_continue():
             if rng.random() < MOVING or sim.is_lull:
                 if connection is not None:
                     connection.close()

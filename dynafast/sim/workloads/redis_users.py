@@ -39,7 +39,7 @@ class RedisUsers:
 
     def _life(self, name: str, rng: Random) -> Script[None]:
         sim = self._sim
-        while sim.may_go_on():
+        while sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
             if sim.format == NEW_FORMAT and not sim.is_lull:
                 key = b"%s-%d" % (name.encode(), sim.world.now)

@@ -49,7 +49,7 @@ class Upgrader:
         self._world.trace(f"upgrade {error or 'ok'}")
         if error is None:
             self._sim.format = NEW_FORMAT
-            self._sim.outcomes["upgrade amid calls" if self._sim.may_go_on() else "upgrade after calls"] += 1
+            self._sim.outcomes["upgrade amid calls" if self._sim.may_continue() else "upgrade after calls"] += 1
         elif self._sim.options.is_healthy:
             raise ViolationError("healthy-serves", f"without any fault, the switch of the format has failed: {error}")
         else:

@@ -84,7 +84,7 @@ class Visitors:
             server.stop()
 
     def _browse(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
-        while self._sim.may_go_on():
+        while self._sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
             if self._sim.format == NEW_FORMAT and not self._sim.is_lull:
                 with suppress(DynafastError):
