@@ -76,7 +76,7 @@ NATIVE_SIM = ["sim/timeline", "sim/wires"]
 # a thread or a die.
 ALLOWED = frozenset(
     """
-    array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib heapq
+    abc array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib heapq
     ipaddress math re struct typing xxhash
     """.split()  # noqa: SIM905
 )

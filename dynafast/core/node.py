@@ -45,6 +45,7 @@ from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import Identity, load_clock, save_clock
 from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.cluster.state import ClusterState, Trace
+from dynafast.core.components import COMPONENTS
 from dynafast.core.connections.access import Access, Credentials
 from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.connections.links import Links
@@ -56,7 +57,6 @@ from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.redis.service import Redis, ScriptRunner
 from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.core.requests.scan import SCAN_PARTITIONS_MAX
-from dynafast.core.tasks import TASKS
 from dynafast.errors import BadRequestError, PeerProtocolError, StoreError
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import READ_MAX, Store
@@ -180,11 +180,11 @@ class Node:
         )
         log = self._open_log(feed, random64)
         self.cluster.start()
-        self.runner.start(TASKS)
-        self.runner.task(FeedPolls).log = log
-        self._incarnations, self._gossip = self.runner.task(Incarnations), self.runner.task(Gossip)
-        self.runner.task(HealthMonitor).redis_hosts = dict(redis_hosts or {})
-        self._redis_shutdown = self.runner.task(RedisShutdown)
+        self.runner.start(COMPONENTS)
+        self.runner.component(FeedPolls).log = log
+        self._incarnations, self._gossip = self.runner.component(Incarnations), self.runner.component(Gossip)
+        self.runner.component(HealthMonitor).redis_hosts = dict(redis_hosts or {})
+        self._redis_shutdown = self.runner.component(RedisShutdown)
         self.awaits_redis_clients = self._dismissed = False
         self._access = Access(keys)
         self._links = Links(self.cluster, self.runner, seeds, self._access)
@@ -383,7 +383,7 @@ class Node:
 
     def lost_framing(self, connection: Connection) -> None:
         """The length of a message is beyond the limits. The connection closes by itself."""
-        self.runner.task(Closures).note(Limit.BAD_FRAMING, connection)
+        self.runner.component(Closures).note(Limit.BAD_FRAMING, connection)
 
     def dropped(self, connection: Connection) -> None:
         """A connection has ended."""

@@ -34,7 +34,7 @@ class ReactorSockets:
     def __init__(self, node: Node, syncer: Syncer, reader: ReaderPool, throttle: Throttle) -> None:
         self._syncer = syncer
         self._reader = reader
-        self._closures = node.runner.task(Closures)
+        self._closures = node.runner.component(Closures)
         self.notice: Callable[[], None] = lambda: None
         self.tick_if_due: Callable[[], int] = lambda: 0
         self._reactor = Reactor(

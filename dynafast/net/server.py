@@ -210,7 +210,7 @@ class _Server:
         kind, syncer = self._settings.node.sockets, self._store.syncer()
         reader = ReaderPool(self._store.get_many, self._store.lookup)
         self._sockets = make_sockets(kind, self._node, self._turn, syncer, reader, self._store.throttle)
-        closures = self._node.runner.task(Closures)
+        closures = self._node.runner.component(Closures)
         self._handshakes = Handshakes(
             closures, clock=time.monotonic_ns, cpu_clock=time.thread_time_ns, wake=self._hurry_handshakes
         )
@@ -293,7 +293,7 @@ class _Server:
         except ConfigError as error:
             log.warning("keys.unusable", error=str(error), hint="the node keeps its old certificates")
         else:
-            self._node.runner.task(Certificate).validity = self._keys.validity
+            self._node.runner.component(Certificate).validity = self._keys.validity
             days = int((self._keys.validity.ends_ms / 1000 - time.time()) // DAY_S)
             log.info("keys.read", days=days, cas=self._keys.ca_count)
 
@@ -414,9 +414,9 @@ class _Server:
             feed=None if feed is None else FeedLimits(duration_s(feed) * 1000, feed_size),
         )
         if self.supervision is not None:
-            node.runner.task(Alarms).neighbours = self.supervision.warnings
+            node.runner.component(Alarms).neighbours = self.supervision.warnings
         if self._keys is not None:
-            certificate = node.runner.task(Certificate)
+            certificate = node.runner.component(Certificate)
             certificate.validity, certificate.is_required = self._keys.validity, not self._keys.trusted
         _tell_time(node)
         return node
@@ -436,7 +436,7 @@ class _Server:
         self._store.tick()
         stopped = self._store.fatal is not None or self._tick_loop.tick(time.monotonic_ns())
         self._events.tick(time.monotonic_ns())
-        self._node.runner.task(LogLosses).lines = lost_lines()
+        self._node.runner.component(LogLosses).lines = lost_lines()
         wait_ns = self._sleep.after_tick()
         self._sockets.pump()
         return None if stopped else wait_ns

@@ -78,7 +78,7 @@ class Sleep:
             requests.now_ns < self._awake_ns or self._is_waiting or node.cluster.replica.trees.building
         )
         if self.is_asleep and not in_step:
-            node.runner.task(FailureDetector).ping_all()  # from now on all heartbeats are due at the same ticks
+            node.runner.component(FailureDetector).ping_all()  # from now on all heartbeats are due at the same ticks
         self._begun, self._ticked_ns = requests.begun, requests.now_ns
         return IDLE_NS if self.is_asleep else TICK_NS
 

@@ -60,7 +60,7 @@ class _Speaker:
     def linked_peers(self) -> list["_Speaker"]:
         return self.peers
 
-    def task(self, _kind: object) -> "_Speaker":
+    def component(self, _kind: object) -> "_Speaker":
         """Stand for the task `Incarnations` too, which `Gossip` tells that it has heard a peer."""
         return self
 

@@ -183,7 +183,7 @@ class Simulation(SimulatedCluster):
         return self.world.now - began_ns
 
     def _is_collecting(self) -> bool:
-        return any(host.node.runner.task(PageCollection).queue.size for host in self.running)
+        return any(host.node.runner.component(PageCollection).queue.size for host in self.running)
 
     def _run_until(self, condition: Callable[[], bool], limit_ns: int) -> None:
         until_ns = self.world.now + limit_ns

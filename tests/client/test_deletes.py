@@ -14,7 +14,7 @@ def test_before_format_4_such_a_delete_fails_since_its_tombstone_would_hide_noth
     stage.begin()
     stage.take_down(*stage.holders(KEY))
     for host in stage.sim.running:
-        host.node.runner.task(FormatSwitch)._enter(Format.ENABLED)
+        host.node.runner.component(FormatSwitch)._enter(Format.ENABLED)
     program, failed = Program(stage.sim, "shop"), {}
     with pytest.raises(UnavailableError, match=r"none of the key's own replicas can be reached$"):
         program.call(lambda call: call.delete(KEY))

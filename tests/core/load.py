@@ -92,8 +92,8 @@ def at_rest(cluster: Cluster) -> bool:
     for member in members:
         node = member.node
         if (
-            node.runner.task(TransferReceiver).metrics()["moving"]
-            or node.runner.task(Drop).metrics()["dropping"]
+            node.runner.component(TransferReceiver).metrics()["moving"]
+            or node.runner.component(Drop).metrics()["dropping"]
             or node.cluster.given
             or node.cluster.seats.moving
         ):

@@ -73,7 +73,7 @@ def test_an_old_copy_of_a_folder_is_told_of_by_those_who_refused_it() -> None:
     assert "refused n2, which was started on a copy of its data directory" in told
     cluster.now_ns += REMEMBER_NS
     run_ms(cluster, 2_000)
-    assert not any(member.node.runner.task(Alarms).sentences() for member in (first, second))
+    assert not any(member.node.runner.component(Alarms).sentences() for member in (first, second))
 
 
 def test_members_that_have_gone_are_in_no_status() -> None:

@@ -147,7 +147,7 @@ def test_one_of_two_does_the_work_for_both() -> None:
 
 
 def working(member: Member) -> list[Pair]:
-    return list(member.node.runner.task(AntiEntropy)._pairs.values())
+    return list(member.node.runner.component(AntiEntropy)._pairs.values())
 
 
 def test_replicas_in_different_rounds_become_alike_too() -> None:

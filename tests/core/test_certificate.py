@@ -24,7 +24,7 @@ from tests.core.stories import run_ms
 def test_status_at_any_node_and_readiness_follow_the_dates(begins, ends, with_ca, is_required, warning, is_ready):
     cluster = Cluster(2, partitions=2)
     node = cluster.members[0].node
-    certificate, now_ms = node.runner.task(Certificate), node.cluster.clock.system_ms
+    certificate, now_ms = node.runner.component(Certificate), node.cluster.clock.system_ms
     begins_ms, ends_ms = (now_ms + int(days * DAY_MS) for days in (begins, ends))
     certificate.validity = Validity(begins_ms=begins_ms, ends_ms=ends_ms, ends_with_ca=with_ca)
     certificate.is_required = is_required
@@ -41,6 +41,6 @@ def test_the_log_has_each_warning_once(monkeypatch):
     cluster = Cluster(1, partitions=1)
     node, hints = cluster.members[0].node, []
     monkeypatch.setattr(node.runner, "trace", lambda event, **fields: event == "keys.expire" and hints.append(fields))
-    node.runner.task(Certificate).validity = Validity(begins_ms=0, ends_ms=node.cluster.clock.system_ms + 2_000)
+    node.runner.component(Certificate).validity = Validity(begins_ms=0, ends_ms=node.cluster.clock.system_ms + 2_000)
     run_ms(cluster, 5_000)
     assert [(line["days"], "has expired" in line["hint"]) for line in hints] == [(0, False), (-1, True)]

@@ -77,7 +77,7 @@ def test_writes_on_their_way_are_no_divergence() -> None:
 def test_a_handover_is_incomplete_until_the_checking_node_has_heard_of_it(monkeypatch):
     cluster = Cluster(5)
     checker, heavy = cluster.members[0].node, cluster.members[4].node.cluster
-    take = checker.runner.task(Gossip)._take
+    take = checker.runner.component(Gossip)._take
     stale = {**heavy.own.to_wire(), "weight": 3, "version": heavy.own.version + 1}
 
     def take_only_the_weight(entries):
@@ -87,7 +87,7 @@ def test_a_handover_is_incomplete_until_the_checking_node_has_heard_of_it(monkey
         return cluster.client(0).ask(Op.STATUS, None)[2]["members"][4]["stored_partitions"]
 
     with monkeypatch.context() as patch:
-        patch.setattr(checker.runner.task(Gossip), "_take", take_only_the_weight)
+        patch.setattr(checker.runner.component(Gossip), "_take", take_only_the_weight)
         assert cluster.client(4).ask(Op.WEIGHT, heavy.own.name, 3)[0] == Op.OK
         cluster.run_until(lambda: all(heavy.view.own))
         assert len(check(cluster)["divergent"]) >= 16 - stored() > 0

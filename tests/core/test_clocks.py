@@ -58,7 +58,7 @@ def test_peers_of_an_earlier_release_vote_with_their_time(monkeypatch: pytest.Mo
     new, *old = cluster.members
     for member in old:
         told = lambda **_: {"time": from_ms(EPOCH_MS + DAY_MS + cluster.now_ns // MS)}  # noqa: E731
-        monkeypatch.setattr(member.node.runner.task(Timekeeper), "report", told)
+        monkeypatch.setattr(member.node.runner.component(Timekeeper), "report", told)
         run_ms(cluster, 2000)
         assert (new.node.coordinator.time > from_ms(EPOCH_MS + DAY_MS)) == (member is old[-1])
 
@@ -68,7 +68,7 @@ def test_a_malformed_report_changes_nothing(clock: object) -> None:
     cluster = Cluster(3)
     node = cluster.members[0].node
     peer = node.cluster.linked_peers()[0]
-    node.runner.task(Timekeeper).hear(peer, {"time": 2**64 - 1, "clock": clock}, cluster.now_ns)
+    node.runner.component(Timekeeper).hear(peer, {"time": 2**64 - 1, "clock": clock}, cluster.now_ns)
     run_ms(cluster, 300)
     assert days_ahead(cluster) == {0}
 

@@ -12,7 +12,7 @@ def test_a_storm_is_counted_in_full_and_logged_in_a_few_lines(monkeypatch: pytes
     node = Cluster(1, partitions=1).members[0].node
     lines: list[tuple[str, dict[str, Any]]] = []
     monkeypatch.setattr(node.runner, "trace", lambda event, **fields: lines.append((event, fields)))
-    closures, connection = node.runner.task(Closures), node.accept()
+    closures, connection = node.runner.component(Closures), node.accept()
     connection.origin.address = "10.0.0.7:4711"
     told = {"limit": "handshakes", "hint": Limit.HANDSHAKES.value}
     single = ("connection.closed", {**told, "address": "10.0.0.7:4711"})

@@ -58,7 +58,7 @@ def test_garbage_goes_without_a_read_in_the_event_loop(write):
 def test_a_member_that_has_not_swept_yet_loads_the_records_before_it_votes(monkeypatch):
     cluster = with_garbage(put_and_delete)
     in_loop = slow_down(cluster)
-    monkeypatch.setattr(cluster.members[2].node.runner.task(Sweep), "_step", lambda: None)
+    monkeypatch.setattr(cluster.members[2].node.runner.component(Sweep), "_step", lambda: None)
     run_ms(cluster, 25_000)
     assert counts(cluster)[2] < len(KEYS) * 0.9
     assert in_loop == []

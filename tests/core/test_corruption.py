@@ -147,7 +147,7 @@ def test_a_record_that_is_damaged_again_is_not_replaced_by_the_first_copy_that_c
     damage(where[1], b"key")
     with pytest.raises(CorruptRecordError):
         held(where[1], b"key")
-    assert not where[1].node.runner.task(CorruptionRepair).offer(okey(b"key"), record(2))
+    assert not where[1].node.runner.component(CorruptionRepair).offer(okey(b"key"), record(2))
 
 
 def test_a_put_that_is_sent_again_after_its_record_was_healed_is_not_acknowledged_without_its_version() -> None:
@@ -260,7 +260,7 @@ def test_a_corrupt_file_that_cannot_be_replaced_stays_and_the_warning_says_what_
     member.node.cluster.replica.merge(okey(b"key"), record(1))
     member.store.corrupt_files.append(CorruptFile("000007.sst", family, b"\0", b"\xff" * 9))
     run_ms(cluster, 5_000)
-    [warning] = member.node.runner.task(Alarms).sentences()
+    [warning] = member.node.runner.component(Alarms).sentences()
     assert advice in warning
     assert member.store.corrupt_files
     assert held(member, b"key") == record(1).digest()

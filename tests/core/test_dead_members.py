@@ -25,10 +25,10 @@ def test_a_new_node_is_ready_beside_a_dead_owner_and_gets_its_seats_later():
     wait(cluster, 2)
     assert not new.serves  # the owner may only be restarting
     cluster.run_until(lambda: new.serves)
-    assert "waiting for n3 to return" in streaming_text(new.runner.task(TransferReceiver).metrics())
+    assert "waiting for n3 to return" in streaming_text(new.runner.component(TransferReceiver).metrics())
     seats = len(new.cluster.own_seats())
     cluster.restart(dead)
-    cluster.run_until(lambda: not new.runner.task(TransferReceiver).metrics()["moving"])
+    cluster.run_until(lambda: not new.runner.component(TransferReceiver).metrics()["moving"])
     assert len(new.cluster.own_seats()) > seats
 
 
@@ -54,7 +54,7 @@ def test_a_replacement_without_any_seat_is_not_ready():
     survivor.node.cluster.learn([replace(removed.node.cluster.own, status=Status.REMOVED)])
     new = cluster.add("new").node
     wait(cluster, 5)
-    assert new.runner.task(TransferReceiver).metrics()["streaming"]["waits_for"] == [dead.name]
+    assert new.runner.component(TransferReceiver).metrics()["streaming"]["waits_for"] == [dead.name]
     assert not new.serves
 
 

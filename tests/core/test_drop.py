@@ -77,7 +77,7 @@ def test_what_was_written_since_the_seats_agreed_keeps_the_partition(monkeypatch
     Load(cluster).fill(100)
     holder, partition = moved(cluster)
     key = key_in(holder, partition)
-    dropping = holder.node.runner.task(Drop)
+    dropping = holder.node.runner.component(Drop)
     drop: Any = dropping._drop
     written: list[int] = []
 
@@ -101,7 +101,7 @@ def test_a_partition_whose_seat_is_given_to_us_meanwhile_stays(monkeypatch: pyte
     Load(cluster).fill(100)
     holder, partition = moved(cluster)
     giver = next(member for member in cluster.members if member.node.cluster.view.own[partition])
-    dropping, taking = holder.node.runner.task(Drop), holder.node.runner.task(TransferReceiver)
+    dropping, taking = holder.node.runner.component(Drop), holder.node.runner.component(TransferReceiver)
     drop: Any = dropping._drop
     given: list[Seat] = []
 
@@ -208,7 +208,7 @@ def test_partitions_with_different_owners_go_in_one_batch(monkeypatch):
     """Each batch is a new version of the node's entry, which every member must learn."""
     cluster = Cluster(3, partitions=64)
     node = cluster.members[0].node
-    dropping = node.runner.task(Drop)
+    dropping = node.runner.component(Drop)
     with monkeypatch.context() as paused:
         paused.setattr(dropping, "_next_ns", 2**62)
         for name in "defg":

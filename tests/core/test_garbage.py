@@ -96,9 +96,9 @@ def test_one_fence_serves_all_leaders():
     stage = started()
     plant(stage.hosts, 3000)
     for host in stage.hosts:
-        host.node.runner.task(barrier.Barriers)._is_leading = True
+        host.node.runner.component(barrier.Barriers)._is_leading = True
     stage.wait(3)
-    stage.hosts[0].node.runner.task(barrier.Barriers).begin(0)
+    stage.hosts[0].node.runner.component(barrier.Barriers).begin(0)
     stage.wait(0.19)
     assert [host.disk.usage()[0] for host in stage.hosts] == [0, 0, 0]
 
@@ -107,10 +107,10 @@ def test_a_replica_that_has_missed_many_tombstones_gets_them(monkeypatch):
     monkeypatch.setattr(anti_entropy, "HELD_BACK_MAX", 10)
     stage = started()
     lacking = stage.hosts[2]
-    lacking.node.runner.task(anti_entropy.AntiEntropy)._next_ns = 2**62
+    lacking.node.runner.component(anti_entropy.AntiEntropy)._next_ns = 2**62
     monkeypatch.setattr(anti_entropy, "_works_for", lambda *_: True)  # so the others must push
     for host in stage.hosts:
-        host.node.runner.task(anti_entropy.AntiEntropy).changed({0})
+        host.node.runner.component(anti_entropy.AntiEntropy).changed({0})
     plant(stage.hosts[:2], 100)
     await_empty_disks(stage)
 
@@ -122,7 +122,7 @@ def test_a_fence_reports_the_partitions_with_hints_or_more(monkeypatch, seeks, e
     node, record = stage.hosts[0].node, Record().put(actor=1, counter=1, time=1, write_id=W1, value=b"v")
     for partition in (2, 4, 5):
         node.cluster.replica.merge(stored_as(stage.key_in(partition)), record, b"a target")
-    assert node.runner.task(barrier.Barriers)._hinted([0, 2, 3, 5, 7]) == expected
+    assert node.runner.component(barrier.Barriers)._hinted([0, 2, 3, 5, 7]) == expected
 
 
 @pytest.mark.parametrize("value", [None, b"short"])
@@ -203,7 +203,7 @@ def test_a_piece_whose_write_is_refused_does_not_hold_up_the_next():
         raise StoreError("no space left")
 
     cluster, ran = Cluster(1), []
-    steps = cluster.members[0].node.runner.task(PageSteps)
+    steps = cluster.members[0].node.runner.component(PageSteps)
     steps.run([], refused)
     steps.run([], lambda: ran.append("next"))
     cluster.run_until(lambda: ran)

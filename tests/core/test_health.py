@@ -249,7 +249,7 @@ def test_sentinel_and_role_name_the_host_of_the_redis_port_but_not_the_loopback_
     cluster = with_ports(3)
     sick, local, public = sorted(cluster.members, key=lambda member: member.node.cluster.own.id)
     for member, host in [(sick, ""), (local, "127.0.0.1"), (public, "192.0.2.3")]:
-        member.node.runner.task(HealthMonitor).redis_hosts = {"redis": host}
+        member.node.runner.component(HealthMonitor).redis_hosts = {"redis": host}
 
     def named(member):
         pipe = RedisPipe(member, all_atomic=True)
@@ -258,7 +258,7 @@ def test_sentinel_and_role_name_the_host_of_the_redis_port_but_not_the_loopback_
 
     assert named(sick) == (b"192.0.2.1", [b"master", 0, []])
     assert named(local)[0] == b"127.0.0.1"
-    sick.node.runner.task(HealthMonitor)._diagnose = lambda **_: Fault.SLOW
+    sick.node.runner.component(HealthMonitor)._diagnose = lambda **_: Fault.SLOW
     run_ms(cluster, 1_500)
     assert named(sick) == (b"192.0.2.3", [b"slave", b"192.0.2.3", 6000 + master(public), b"connected", 0])
 
@@ -270,7 +270,7 @@ def leaving():
     cluster.delays = {("n0", "n1"): 20 * MS, ("n0", "n2"): 20 * MS}
     member = cluster.members[0]
     assert master(member) == 0
-    member.node.runner.task(HealthMonitor)._diagnose = lambda **_: Fault.SLOW
+    member.node.runner.component(HealthMonitor)._diagnose = lambda **_: Fault.SLOW
     return RedisPipe(member, all_atomic=True)
 
 
@@ -356,7 +356,7 @@ def test_every_node_names_a_slow_one_and_its_sentinel_clients_leave():
     run_ms(cluster, 10_000)
     assert not direct.connection.lost
     assert slow_names(cluster, 1) == ["n0"]
-    cluster.run_until(lambda: not sick.node.runner.task(HealthMonitor).stepped_down, limit_ms=25_000)
+    cluster.run_until(lambda: not sick.node.runner.component(HealthMonitor).stepped_down, limit_ms=25_000)
     assert slow_names(cluster, 1) == []
 
 

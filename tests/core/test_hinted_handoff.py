@@ -32,7 +32,7 @@ def outsider(cluster: Cluster, key: bytes) -> Member:
 
 def waiting(keeper: Member) -> list[dict[str, Any]]:
     """What `status` shows of the hints at *keeper*."""
-    rows: Any = keeper.node.runner.task(HintedHandoff).metrics()["hints"]
+    rows: Any = keeper.node.runner.component(HintedHandoff).metrics()["hints"]
     return list(rows)
 
 

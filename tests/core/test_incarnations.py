@@ -142,7 +142,7 @@ def test_copy_that_meets_its_node_at_the_last_address_ends_and_says_where_it_run
     live = cluster.members[1]
     twin = start_copy(cluster, live, "aside")
     cluster.run_until(lambda: twin.node.ended is not None)
-    assert (twin.node.ended, twin.node.runner.task(Incarnations).rival) == ("copy", live.name)
+    assert (twin.node.ended, twin.node.runner.component(Incarnations).rival) == ("copy", live.name)
     assert live.up
     assert live.node.ended is None
 

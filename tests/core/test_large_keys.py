@@ -114,7 +114,7 @@ def test_the_comparisons_of_a_transfer_cost_what_differs(large: Cluster, *, push
     changed = [stored(20_000), *(object_key(PARTITION << 60 | leaf << 52, b"k") for leaf in range(40 * scattered))]
     for key in changed:
         replica(source).merge(key, record(actor))
-    task, peer = own.node.runner.task(TransferReceiver), own.node.cluster.peers[other.node.cluster.own.id]
+    task, peer = own.node.runner.component(TransferReceiver), own.node.cluster.peers[other.node.cluster.own.id]
     steps = push(task, peer, PARTITION) if pushes else catch_up(task, peer, PARTITION, Passed())
     cost = measure(large, lambda: converse(own, steps))
     assert replica(target).trees.root(PARTITION) == replica(source).trees.root(PARTITION)

@@ -41,7 +41,7 @@ def hosts(cluster: Cluster) -> int:
 def nothing_moves(cluster: Cluster) -> bool:
     """Whether all are up and no seat is on its way. With fewer hosts than seats some may be served by no target."""
     nodes = [member.node for member in present(cluster)]
-    if any(node.runner.task(TransferReceiver).metrics()["moving"] for node in nodes):
+    if any(node.runner.component(TransferReceiver).metrics()["moving"] for node in nodes):
         return False
     still = not any(node.cluster.given or node.cluster.seats.moving for node in nodes)
     return still and all(node.cluster.own.status is Status.UP for node in nodes)
@@ -413,7 +413,9 @@ def test_a_departure_that_is_cancelled_at_once_does_not_block_the_next_change() 
 def test_a_permit_lapses_when_its_holder_dies() -> None:
     cluster = Cluster(5)
     one, two = cluster.members[0].node, cluster.members[1].node
-    one.runner.task(MemberChanges)._grant(two.cluster.own.id, "leave", two.cluster.own.id)  # and then it never happens
+    one.runner.component(MemberChanges)._grant(
+        two.cluster.own.id, "leave", two.cluster.own.id
+    )  # and then it never happens
     assert ask(cluster, 2, Op.LEAVE, "n2")[2] == "change-in-progress"
     run_ms(cluster, 10_500)
     assert ask(cluster, 2, Op.LEAVE, "n2")[0] == Op.OK

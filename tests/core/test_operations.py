@@ -8,7 +8,7 @@ import pytest
 
 from dynafast._ext.codec import dumps
 from dynafast.access import Level
-from dynafast.core.tasks import TASKS
+from dynafast.core.components import COMPONENTS
 from dynafast.protocol import ATOMIC_PREFIX, Op, Role, Scope
 from tests.core.access import Caller, connect
 from tests.core.harness import Cluster, Pipe
@@ -138,7 +138,9 @@ def test_every_request_must_have_the_fields_of_its_row(role: Role) -> None:
 
 def test_every_request_has_a_handler_and_nothing_else_has() -> None:
     runner = Cluster(1, replicas=1, r=1, w=1).members[0].node.runner
-    assert {op for task in TASKS for op in runner.task(task).ops()} == {op for op in Op if op.roles} - COMPILED
+    assert {op for task in COMPONENTS for op in runner.component(task).ops()} == {
+        op for op in Op if op.roles
+    } - COMPILED
 
 
 @pytest.mark.parametrize("header", ["_ext/wire/connection.pxd", "_ext/client/messages.pxd"])

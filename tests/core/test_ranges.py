@@ -250,6 +250,6 @@ def test_items_come_with_the_switch_and_a_key_that_looks_like_one_stays_readable
 def test_a_node_that_has_missed_the_rounds_of_the_switch_follows_its_peers() -> None:
     cluster = Cluster(3, stage=FormatStage.OLD)
     first = cluster.members[0]
-    first.node.runner.task(FormatSwitch)._advance(FormatStage.ENABLED)
+    first.node.runner.component(FormatSwitch)._advance(FormatStage.ENABLED)
     cluster.pump(first)
     assert all(member.node.coordinator.has_items for member in cluster.members)

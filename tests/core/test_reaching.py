@@ -46,7 +46,7 @@ def test_workers_that_only_reach_each_other_get_no_seat_until_they_are_reached(
     for worker in workers:
         own = worker.node.cluster.own
         assert (own.status, own.seats) == (Status.JOINING, b"")
-        [warning] = worker.node.runner.task(Alarms).sentences()
+        [warning] = worker.node.runner.component(Alarms).sentences()
         assert f"reached this node at {own.address}" in warning
         assert [fields for event, fields in worker.events if event == "node.unreached"] == [{"problem": warning}]
 
@@ -54,7 +54,7 @@ def test_workers_that_only_reach_each_other_get_no_seat_until_they_are_reached(
     cluster.settle()
     for worker in workers:
         assert worker.node.cluster.own.seats
-        assert worker.node.runner.task(Alarms).sentences() == []
+        assert worker.node.runner.component(Alarms).sentences() == []
 
 
 def test_a_worker_joins_a_cluster_that_has_no_other_host():

@@ -194,14 +194,14 @@ def test_no_command_waits_for_a_suspected_peer_which_still_gets_the_changes(clus
     loaded, surplus = (pipe.ask(b"SCRIPT", b"LOAD", source) for source in (INCREMENT, b"return 1"))
     assert near.node.runner.now_ns - begun_ns < surveys.RESPONSE_MS * MS // 10
     cluster.release(near, frozen)
-    cache = frozen.node.runner.task(script_cache.ScriptCache)
+    cache = frozen.node.runner.component(script_cache.ScriptCache)
     assert [cache.source(digest) for digest in (old, loaded, surplus)] == [None, INCREMENT, None]
 
 
 def test_an_earlier_release_is_sent_no_script(cluster):
     pretend_earlier_release(cluster, 1)
     connect(cluster, 0).ask(b"SCRIPT", b"LOAD", INCREMENT)
-    caches = [member.node.runner.task(script_cache.ScriptCache) for member in cluster.members]
+    caches = [member.node.runner.component(script_cache.ScriptCache) for member in cluster.members]
     assert [cache.source(DIGEST.encode()) for cache in caches] == [INCREMENT, None, INCREMENT]
 
 

@@ -25,7 +25,7 @@ def with_disks(growth):
 
 
 def is_paused(member):
-    return bool((member.node.runner.task(TransferReceiver).metrics()["streaming"] or {}).get("paused"))
+    return bool((member.node.runner.component(TransferReceiver).metrics()["streaming"] or {}).get("paused"))
 
 
 def test_a_change_that_just_fits_never_pauses():

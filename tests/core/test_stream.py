@@ -59,7 +59,7 @@ def begin() -> tuple[ClusterState, Any]:
     node = cluster.members[0].node
     node.runner.build_count = 1
     peer = node.cluster.linked_peers()[0]
-    steps = stream(node.runner.task(TransferReceiver), peer, 0, b"", Passed(), lambda _cursor: None)
+    steps = stream(node.runner.component(TransferReceiver), peer, 0, b"", Passed(), lambda _cursor: None)
     assert next(steps).op is Op.STREAM
     return node.cluster, steps
 

@@ -427,7 +427,9 @@ def values_of(member: Member) -> set[bytes | None]:
 def _exchange(source: Member, to: Member) -> None:
     """What anti-entropy does with a record that one replica has and another lacks."""
     record = source.node.cluster.replica.read(KEY)
-    if record is not None and not to.node.runner.task(KeyCollection).reaped(source.node.cluster.own.id, KEY, record):
+    if record is not None and not to.node.runner.component(KeyCollection).reaped(
+        source.node.cluster.own.id, KEY, record
+    ):
         to.node.cluster.replica.merge(KEY, record)
 
 
@@ -448,8 +450,8 @@ def test_a_replica_that_missed_the_end_of_a_round_is_told_when_it_shows_the_tomb
     cluster.run_until(lambda: nowhere(cluster))
     third.node.cluster.replica.merge(KEY, tombstone)  # as if it had not heard
     cluster.enter(second)
-    assert second.node.runner.task(KeyCollection).reaped(third.node.cluster.own.id, KEY, tombstone)
-    assert not second.node.runner.task(KeyCollection).reaped(third.node.cluster.own.id, KEY, records(1)[0])
+    assert second.node.runner.component(KeyCollection).reaped(third.node.cluster.own.id, KEY, tombstone)
+    assert not second.node.runner.component(KeyCollection).reaped(third.node.cluster.own.id, KEY, records(1)[0])
     cluster.run_until(lambda: nowhere(cluster), limit_ms=500)
     answer = _as_peer(cluster, third, first, _store_frame(b"k", tombstone, number=third.node.cluster.replica.epoch))
     assert answer[CODE] == "reaped"

@@ -108,7 +108,7 @@ def test_a_seat_that_was_given_is_taken_without_waiting_for_room() -> None:
     cluster = Cluster(3)
     Load(cluster).fill(100)
     node = cluster.add("new").node
-    taking, run = node.runner.task(TransferReceiver), node.runner.admission.run
+    taking, run = node.runner.component(TransferReceiver), node.runner.admission.run
 
     def none_for_gifts(piece: Piece, *, awaited: bool = False) -> None:
         assert awaited or all(transfer.giver is None for transfer in taking._transfers.values())
@@ -163,7 +163,7 @@ def test_a_partition_that_is_deleted_during_its_transfer_is_copied_again() -> No
     load = Load(cluster)
     load.fill(200)
     node = cluster.add("new").node
-    taking = node.runner.task(TransferReceiver)
+    taking = node.runner.component(TransferReceiver)
 
     def copied() -> list[int]:
         return [p for p, one in taking._transfers.items() if not one.needs_stream and one.seat is None]

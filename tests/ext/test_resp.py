@@ -226,7 +226,7 @@ def test_conversations_of_every_kind_leak_nothing() -> None:
     """Among three nodes: commands coordinated here and elsewhere, cut anywhere, refused, and given up half way."""
     cluster = Cluster(3, partitions=8)
     for member in cluster.members:  # the store is in memory: its journal must not be taken for a leak
-        member.node.runner.task(Checkpoints).journal_max = 1024
+        member.node.runner.component(Checkpoints).journal_max = 1024
         member.events = deque(maxlen=0)  # nor must its log
     rng = random.Random(1)
     keys = [b"key %d" % number for number in range(20)]

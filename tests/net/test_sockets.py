@@ -136,7 +136,7 @@ async def test_clients_above_the_limit_are_refused_and_those_that_there_are_serv
             with pytest.raises(AssertionError):  # a peer would get in, but a client is refused
                 await server.client()
         assert (await clients[0].ask(*put(1, b"k", b"v")))[0] == Op.WRITTEN
-        await until(lambda: server.node.runner.task(Closures).counts[Limit.OPEN_FILES] == 20)
+        await until(lambda: server.node.runner.component(Closures).counts[Limit.OPEN_FILES] == 20)
         await clients[2].stream.aclose()
         with trio.fail_after(PATIENCE_S):
             while True:
@@ -165,7 +165,7 @@ async def test_connections_that_stall_are_counted_by_their_limit(kind: Kind, mon
         monkeypatch.setattr(f"{MODULES[kind]}.{'STALLED_S' if kind == 'streams' else 'STALLED_NS'}", 0)
         await deaf.send(*[[Op.GET, number, b"k", None] for number in range(40)])
         await mute.stream.send_all(b"\0\0")
-        counts = server.node.runner.task(Closures).counts
+        counts = server.node.runner.component(Closures).counts
         await until(lambda: sum(counts.values()) == 2)
         assert (counts[Limit.STALLED_OUTPUT], counts[Limit.UNFINISHED_MESSAGE]) == (1, 1)
         assert (await idle.ask(Op.GET, 2, b"none", None))[0] == Op.FOUND

@@ -36,7 +36,7 @@ class Talk:
         for end in (self.near, far):
             end.setblocking(False)
         self.connection = self.member.node.accept()
-        self.closures = self.member.node.runner.task(Closures)
+        self.closures = self.member.node.runner.component(Closures)
         self.transport = Transport(
             far, self.connection, lambda: self.cluster.enter(self.member), self.pump, Throttle(lambda: 0), self.closures
         )

@@ -16,7 +16,7 @@ class Loop:
 
     def __init__(self) -> None:
         self.node = Cluster(1, partitions=1).members[0].node
-        self.closures = self.node.runner.task(Closures)
+        self.closures = self.node.runner.component(Closures)
         self.now_ns = self.cpu_ns = 0
         self.responded: list[Caller] = []
         self.queue = Handshakes(

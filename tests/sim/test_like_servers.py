@@ -18,7 +18,7 @@ from dynafast.storage.interface import NEW_FORMAT
 
 
 def formats(machines):
-    return {machine.node.runner.task(FormatSwitch).stage.enabled for machine in machines}
+    return {machine.node.runner.component(FormatSwitch).stage.enabled for machine in machines}
 
 
 def cluster_with_clients(**options):
@@ -52,7 +52,7 @@ def test_the_format_is_switched_while_clients_work(first):
 
 def test_a_node_that_has_missed_the_switch_is_noticed():
     sim = cluster_with_clients(format=4)
-    sim.hosts[1].node.runner.task(FormatSwitch)._advance = nothing
+    sim.hosts[1].node.runner.component(FormatSwitch)._advance = nothing
     sim.safety()
     with pytest.raises(ViolationError, match="n1 still writes format 4"):
         sim.wait(sim.unrest, 1000 * MS)
@@ -89,7 +89,7 @@ def test_a_tombstone_that_stays_is_noticed(monkeypatch):
 def test_an_idle_node_sleeps_until_a_request_comes():
     stage = ScenarioCluster(nodes=1)
     stage.begin()
-    stage.hosts[0].node.runner.task(Scrub).slot_ns = 3_600_000 * MS  # the simulator may have hurried it
+    stage.hosts[0].node.runner.component(Scrub).slot_ns = 3_600_000 * MS  # the simulator may have hurried it
     sleep = stage.hosts[0].running._sleep
     stage.as_soon_as(lambda: sleep.is_asleep, "the node sleeps")
     stage.put(stage.hosts[0], KEY, b"value")

@@ -155,7 +155,7 @@ class Checks(BackgroundTask):
         self._checks: list[Check] = []
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.CHECK: self._check}
 
     def tick(self, now_ns: int) -> None:

@@ -29,16 +29,16 @@ class Compaction(BackgroundTask):
                 self._swept_ns = None
                 return
             self._swept_ns = self._swept_ns or now_ns
-            if not self.runner.task(AtomicExpiry).is_pending(self._swept_ns):
+            if not self.runner.component(AtomicExpiry).is_pending(self._swept_ns):
                 self.cluster.store.compact()
                 self._asked = self._swept_ns = None
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.COMPACT: self._compact}
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         cache = self.cluster.replica.hot
         own = {"hits": cache.hits, "misses": cache.misses, "bytes": cache.size, "capacity": cache.capacity}
         digests = {"hits": cache.digests.hits, "misses": cache.digests.misses, "bytes": cache.digests.size}

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.placement import Member, Placement, place
 from dynafast.errors import BadRequestError, RefusedError
 from dynafast.limits import WEIGHT_MAX
@@ -25,11 +25,11 @@ _NEW = b"newcomer"  # in place of the id of a node that would join
 _NEW_HOST = "(new)"  # no host can have this label
 
 
-class Planner(BackgroundTask):
+class Planner(RequestHandler):
     """Answers PLAN."""
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.PLAN: self._receive}
 
     def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:

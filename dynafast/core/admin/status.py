@@ -12,7 +12,7 @@ from typing import Any
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.core.cluster.state import Report
 from dynafast.core.health.alarms import FULL, Alarms
@@ -30,7 +30,7 @@ NEARLY_FULL = "the disk is nearly full: this node accepts writes, but no further
 _UNHEARD = Report(None, None, None, [])  # of a node that has not told anything yet
 
 
-class StatusReports(BackgroundTask):
+class StatusReports(RequestHandler):
     """Answers STATUS and RING."""
 
     _table: dict[str, object] | None = None  # the answer to RING without the nodes; None after a change
@@ -38,11 +38,11 @@ class StatusReports(BackgroundTask):
     _stored: Counter[bytes]  # node -> how many partitions it serves; computed together with `_first`
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.RING: self._ring, Op.STATUS: self._status}
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it may be empty: an address has changed
-        """See `BackgroundTask`."""
+        """See `Component`."""
         self._table = self._first = None
 
     def _ring(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -156,8 +156,8 @@ class StatusReports(BackgroundTask):
         if self._first is None:
             self._first = Counter(holders[0].id for holders in cluster.view.holders if holders)
             self._stored = Counter(peer.id for holders in cluster.view.holders for peer in holders)
-        first, health = self._first, self.runner.task(HealthMonitor)
-        irreplaceable = self.runner.task(MemberChanges).irreplaceable()
+        first, health = self._first, self.runner.component(HealthMonitor)
+        irreplaceable = self.runner.component(MemberChanges).irreplaceable()
         members: list[dict[str, object]] = []
         for shown in sorted(cluster.members(), key=lambda entry: entry.name):
             id, own = shown.id, shown.id == cluster.own.id
@@ -188,7 +188,7 @@ class StatusReports(BackgroundTask):
 
     def _own_report(self) -> Report:
         """Return what this node tells others of itself."""
-        store, warnings = self.cluster.store, self.runner.task(Alarms).sentences()
+        store, warnings = self.cluster.store, self.runner.component(Alarms).sentences()
         return Report(*store.usage(), self.cluster.replica.journal.last, warnings, store.space())
 
 

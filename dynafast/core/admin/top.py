@@ -6,18 +6,18 @@ from typing import Any
 from dynafast._ext.clock import to_ms
 from dynafast._ext.request.activity import SlowRequest
 from dynafast._ext.wire.connection import Connection, Origin
-from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.requests.rights import visible_prefix
 from dynafast.protocol import Op
 
 ROWS_MAX = 100  # keys, and clients
 
 
-class Top(BackgroundTask):
+class Top(RequestHandler):
     """Answers TOP."""
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.TOP: self._top}
 
     def _top(self, connection: Connection, id: int, fields: list[Any]) -> None:

@@ -12,7 +12,7 @@ from dynafast._ext.keys import item_key, item_start
 from dynafast._ext.request.activity import user_key
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Conversations, Rest, Step
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.requests.rights import visible_prefix
 from dynafast.errors import BadRequestError, OverloadedError, UnavailableError
@@ -26,7 +26,7 @@ RETRY_AFTER_MS = 100
 _OF_EMPTY_KEY = (item_key(b"", b""), ATOMIC_PREFIX + item_key(b"", b""))
 
 
-class Usage(BackgroundTask):
+class Usage(RequestHandler):
     """Answers USAGE."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -34,7 +34,7 @@ class Usage(BackgroundTask):
         self._conversations = Conversations(runner, REQUESTS_MAX, awaited=True)
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.USAGE: self._usage}
 
     def _usage(self, connection: Connection, id: int, fields: list[Any]) -> None:

@@ -1,10 +1,11 @@
-"""Runs the background tasks of a node, and gives them what they share.
+"""Runs the components of a node, and gives them what they share.
 
-A background task is a state machine. It learns the time from `tick`, answers rare requests of peers and clients, and
-acts through the `ClusterState` and the `BackgroundRunner` that it was made with. Tasks may not touch sockets, clocks or
-files. To add a task, write a subclass of `BackgroundTask` and list it in `dynafast.core.tasks`.
+A component is a state machine that acts through the `ClusterState` and the `BackgroundRunner` that it was made with. It
+may not touch sockets, clocks or files. A `BackgroundTask` works at the node's ticks, and may handle requests too. A
+`RequestHandler` works only when a request arrives. To add either, list a subclass in `dynafast.core.components`.
 """
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar, cast
@@ -29,11 +30,11 @@ BULK_READS = frozenset({Op.KEYS, Op.READ})
 BULK_OTHERS = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES})
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
 
-_T = TypeVar("_T", bound="BackgroundTask")
+_T = TypeVar("_T", bound="Component")
 
 
 class BackgroundRunner:
-    """Owns the background tasks of one node, passes events to them, and offers what they share.
+    """Owns the components of one node, passes events to them, and offers what they share.
 
     Args:
         cluster: what the node knows of its cluster.
@@ -81,25 +82,25 @@ class BackgroundRunner:
         self.progress = LinkProgress(cluster)
         self.streamed = Meter()
         self.computations = Computations()
-        self._tasks: dict[type[BackgroundTask], BackgroundTask] = {}
+        self._components: dict[type[Component], Component] = {}
         self._ticks: list[Callable[[int], None]] = [self.admission.tick, self.progress.tick]
         self._urgent_ticks: list[Callable[[int], None]] = [self.admission.tick]
         self._handlers: dict[Op, Handler] = {}
 
-    def start(self, kinds: Sequence[type["BackgroundTask"]]) -> None:
-        """Create one task of each kind. The tasks get their ticks in the order of *kinds*."""
+    def start(self, kinds: Sequence[type["Component"]]) -> None:
+        """Create one component of each kind. The tasks among them get their ticks in the order of *kinds*."""
         for kind in kinds:
-            task = self._tasks[kind] = kind(self._cluster, self)
-            if kind.tick is not BackgroundTask.tick:
-                self._ticks.append(task.tick)
-            if kind.urgent:
-                self._urgent_ticks.append(task.tick)
-            for op, response in task.ops().items():
+            component = self._components[kind] = kind(self._cluster, self)
+            if isinstance(component, BackgroundTask):
+                self._ticks.append(component.tick)
+                if component.urgent:
+                    self._urgent_ticks.append(component.tick)
+            for op, handler in component.ops().items():
                 bulk = op in BULK_READS or op in BULK_OTHERS
-                self._handlers[op] = partial(self._handle_bulk, op, response) if bulk else response
+                self._handlers[op] = partial(self._handle_bulk, op, handler) if bulk else handler
 
-    def _handle_bulk(self, op: Op, response: Handler, connection: Connection, id: int, fields: list[Any]) -> None:
-        piece = partial(response, connection, id, fields)
+    def _handle_bulk(self, op: Op, handler: Handler, connection: Connection, id: int, fields: list[Any]) -> None:
+        piece = partial(handler, connection, id, fields)
         if op in BULK_OTHERS:
             self.admission.absorb(piece)
         elif self._can_queue(connection, id):
@@ -124,11 +125,11 @@ class BackgroundRunner:
             refusal = self._cluster.refusal(error) if isinstance(error, StoreError) else error
             connection.fail(id, refusal.code, str(refusal), refusal.details)
 
-    def task(self, kind: type[_T]) -> _T:
-        """Return the task of that kind."""
-        return cast(_T, self._tasks[kind])
+    def component(self, kind: type[_T]) -> _T:
+        """Return the component of that kind."""
+        return cast(_T, self._components[kind])
 
-    # ---- events, for all tasks
+    # ---- events, for all components
 
     def tick(self, now_ns: int, *, urgent_only: bool = False) -> None:
         """Let every task do what is due, or only those that are `BackgroundTask.urgent`."""
@@ -145,22 +146,22 @@ class BackgroundRunner:
 
     def linked(self, peer: Peer) -> None:
         """A connection to *peer* can take requests now."""
-        for task in self._tasks.values():
-            task.linked(peer)
+        for component in self._components.values():
+            component.linked(peer)
 
     def partitions_changed(self, partitions: set[int]) -> None:
         """The targets or the owners of these partitions have changed."""
-        for task in self._tasks.values():
-            task.changed(partitions)
+        for component in self._components.values():
+            component.changed(partitions)
 
     def handler_of(self, op: Op) -> Handler:
-        """Return the handler of a request. Raises RefusedError if no task has one."""
+        """Return the handler of a request. Raises RefusedError if no component has one."""
         if op not in self._handlers:
             raise RefusedError(f"this node has no handler for {op.name}", code="unknown-op")
         return self._handlers[op]
 
     def metrics(self) -> dict[str, object]:
-        """Return what ``status`` shows of admission and of all tasks."""
+        """Return what ``status`` shows of admission and of all components."""
         rate = round(self.streamed.rate(self.now_ns))
         metrics: dict[str, object] = {
             "background": {
@@ -169,15 +170,15 @@ class BackgroundRunner:
                 **self.admission.metrics(),
             }
         }
-        for task in self._tasks.values():
-            metrics.update(task.metrics())
+        for component in self._components.values():
+            metrics.update(component.metrics())
         return metrics
 
-    # ---- what tasks ask for
+    # ---- what components ask for
 
     @property
     def now_ns(self) -> int:
-        """The time of the present turn, in monotonic nanoseconds. It is 0 while the tasks are made."""
+        """The time of the present turn, in monotonic nanoseconds. It is 0 while the components are made."""
         return self.requests.now_ns
 
     def jitter(self, period_ns: int) -> int:
@@ -246,25 +247,20 @@ class BackgroundRunner:
             done()
 
 
-class BackgroundTask:
-    """One background task of a node. Subclasses override the methods that they need."""
-
-    urgent = False  # whether clients wait for its ticks, or its speed depends on them, so that it must get every one
+class Component:
+    """One part of a node. A direct subclass only keeps state or metrics for others."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         self.cluster = cluster
         self.runner = runner
 
     def ops(self) -> Ops:
-        """Return the handler of each request that this task serves. The request has passed its row in `Op` by then.
+        """Return the handler of each request that this serves. The request has passed its row in `Op` by then.
 
         A handler gets (connection, id, fields), and responds through the connection, now or later. It may raise
         RequestError, PeerProtocolError or StoreError, which becomes an error response.
         """
         return {}
-
-    def tick(self, now_ns: int) -> None:
-        """Do what is due. Called at every other tick of the node at least."""
 
     def linked(self, peer: Peer) -> None:
         """A connection to *peer* can take requests now."""
@@ -273,5 +269,23 @@ class BackgroundTask:
         """The targets or the owners of these partitions have changed."""
 
     def metrics(self) -> dict[str, object]:
-        """Return what ``status`` shows of this task."""
+        """Return what ``status`` shows of this component."""
         return {}
+
+
+class RequestHandler(Component, ABC):
+    """A component that works only when a request arrives. It gets no ticks."""
+
+    @abstractmethod
+    def ops(self) -> Ops:
+        """See `Component`."""
+
+
+class BackgroundTask(Component, ABC):
+    """A component that works at the node's ticks."""
+
+    urgent = False  # whether clients wait for its ticks, or its speed depends on them, so that it must get every one
+
+    @abstractmethod
+    def tick(self, now_ns: int) -> None:
+        """Do what is due. Called at every other tick of the node at least."""

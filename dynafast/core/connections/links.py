@@ -49,8 +49,8 @@ class Links:
         self._cluster, self._runner, self._access = cluster, runner, access
         self.callers: dict[Connection, None] = {}  # the order of a set would differ from run to run
         self._seeds = list(seeds)
-        self._incarnations = runner.task(Incarnations)
-        self._upgrade = runner.task(FormatSwitch)
+        self._incarnations = runner.component(Incarnations)
+        self._upgrade = runner.component(FormatSwitch)
         self._dialled: set[bytes] = set()  # peers to which this node has opened a connection
         self._inbound: dict[bytes, list[Connection]] = {}  # node -> the connections that it has opened
         self._arrived: dict[bytes, None] = {}  # nodes that have connected since the last call of `arrived`
@@ -94,7 +94,7 @@ class Links:
         """A connection to *node*, a peer of `wanted`, was opened."""
         self._dialled.add(node)
         connection.peer = self._cluster.peers[node]
-        self._runner.task(FailureDetector).dialled(connection)
+        self._runner.component(FailureDetector).dialled(connection)
 
     def hello_to(self, node: bytes) -> dict[str, object]:
         """Return the fields of this node's HELLO to peer *node*."""
@@ -130,8 +130,8 @@ class Links:
         runner.progress.watch(connection)
         peer.heard_ns = runner.now_ns
         peer.suspected = False
-        runner.task(Timekeeper).hear(peer, fields, runner.now_ns - HELLO_NS)
-        runner.task(Gossip).hurry()
+        runner.component(Timekeeper).hear(peer, fields, runner.now_ns - HELLO_NS)
+        runner.component(Gossip).hurry()
         runner.linked(peer)
         runner.trace("peer.linked", peer=peer.name)
 
@@ -171,7 +171,7 @@ class Links:
         if fields.get("role") not in ("client", "peer"):  # a set would hash the value, which may not be hashable
             raise BadRequestError("a HELLO must have the role 'client' or 'peer'")
         if fields["role"] == "client" and connection in self._only_peers:
-            self._runner.task(Closures).note(Limit.OPEN_FILES, connection)
+            self._runner.component(Closures).note(Limit.OPEN_FILES, connection)
             raise OverloadedError("too many connections: this node has reached its open file limit")
         if fields["role"] == "client":
             self._access.admit_client(connection, fields.get("token"), self._cluster.clock.system_ms)
@@ -180,7 +180,7 @@ class Links:
         cluster, to = fields.get("cluster"), fields.get("to")
         if cluster is not None and cluster != facts.cluster:
             if fields["role"] == "peer":
-                self._runner.task(Alarms).called_by_stranger(cluster, fields.get("name"))
+                self._runner.component(Alarms).called_by_stranger(cluster, fields.get("name"))
             raise RefusedError(f"this node belongs to cluster {facts.cluster.hex()}", code="wrong-cluster")
         if to is not None and to != own.id:
             raise RefusedError(
@@ -193,9 +193,9 @@ class Links:
             try:
                 self._check_peer(fields)
             except RefusedError as refusal:
-                self._runner.task(Alarms).refused(fields["node"], refusal)
+                self._runner.component(Alarms).refused(fields["node"], refusal)
                 raise
-            self._runner.task(Alarms).accepted(fields["node"])
+            self._runner.component(Alarms).accepted(fields["node"])
             connection.peer = fields["node"]
             self._runner.progress.watch(connection)
             self._inbound.setdefault(fields["node"], []).append(connection)
@@ -209,7 +209,7 @@ class Links:
             **own.start.to_wire(),
             **self._upgrade.told(),
             "ops": [op.value for op in Op],
-            **self._runner.task(Timekeeper).report(to_peer=fields["role"] == "peer"),
+            **self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }
 
     def _check_peer(self, fields: dict[Any, Any]) -> None:

@@ -28,7 +28,7 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.states import StatePage
 from dynafast._ext.wire.connection import Connection
 from dynafast.access import Level
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies import apply_state
 from dynafast.core.copies.apply_rows import Load, RowBatch
@@ -56,7 +56,7 @@ Done = Callable[[Any, DynafastError | None], None]
 States = list[Row] | StatePage
 
 
-class Applier(BackgroundTask):
+class Applier(RequestHandler):
     """Responds to APPLY, and to LOAD for the requests that other nodes lead."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -65,7 +65,7 @@ class Applier(BackgroundTask):
         self._refused_epoch = 0  # see `follow_refusal`
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {
             Op.APPLY: partial(self._apply, Op.APPLY),
             Op.FENCE: partial(self._apply, Op.FENCE),
@@ -84,7 +84,7 @@ class Applier(BackgroundTask):
         self._check_node(op)
         if isinstance(states, list):  # of a page, such states are left to APPLY
             self._check_rows(op, states)
-        self.runner.task(Standby).check_writer(writer.mirror)
+        self.runner.component(Standby).check_writer(writer.mirror)
         self._count += 1
 
         def done(applied: list[bool], problem: DynafastError | None) -> None:
@@ -116,7 +116,7 @@ class Applier(BackgroundTask):
             keys, highest = states.keys(), states.highest(2**64 - 1, fences=False)
         else:
             keys, highest = [row.key for row in states], max((row.version for row in states), default=0)
-        allowed = self.runner.task(FeedPolls).prefixes(connection.prefix or b"")
+        allowed = self.runner.component(FeedPolls).prefixes(connection.prefix or b"")
         if not all(key.startswith(allowed) for key in keys):
             raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
         if writer.mirror is not None:
@@ -185,7 +185,7 @@ class Applier(BackgroundTask):
         is_page = step in ("prepare", "accept")
         if not is_page and not all(isinstance(key, bytes) and len(key) > 8 for key, _ in rows):
             raise PeerProtocolError("LOAD must list [object key, argument]")
-        self.runner.task(Standby).check_writer(writer.mirror)
+        self.runner.component(Standby).check_writer(writer.mirror)
         self.cluster.clock.observe(writer.time)
         requests.commit()
         if step not in ("read", "agree") and self._is_stale(epoch):

@@ -21,7 +21,7 @@ from dynafast._ext.request.counting import has_seats, majority, overlapping
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations, Rest, Step
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies.standby import Votes
 from dynafast.core.feed.polls import RETRY, FeedPolls
@@ -88,7 +88,7 @@ class _Budget:
         return max(self.cost / self.cost_max, self.count / self.count_max, self.size / self.size_max)
 
 
-class PageReads(BackgroundTask):
+class PageReads(RequestHandler):
     """Responds to PAGE, and to MATCH for the pages of other nodes."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -97,7 +97,7 @@ class PageReads(BackgroundTask):
         self._matches = Conversations(runner, MATCHES_MAX, awaited=True)
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.PAGE: self._on_page, Op.MATCH: self._on_match}
 
     def _on_page(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -115,7 +115,7 @@ class PageReads(BackgroundTask):
             raise RefusedError("some nodes run an earlier release: use SCAN and STATES", code="unknown-op")
         if cluster.clock.ahead:  # it would leave out every value with a TTL
             raise RefusedError("the saved time of this node is in the future: see dynafast status", code="clock-ahead")
-        self.runner.task(FeedPolls).admit(connection)
+        self.runner.component(FeedPolls).admit(connection)
         if self._pages.full:
             raise OverloadedError(f"{PAGES_MAX} pages of states are being read at this node", RETRY)
         page = _Page(self, wanted, end, packed=packed)
@@ -186,7 +186,7 @@ class PageReads(BackgroundTask):
 
     def synced(self) -> Generator[Step, Any, None]:
         """Wait until all that has been read is durable."""
-        yield Await(lambda done: self.runner.task(FeedReads).after_sync(partial(done, None)))
+        yield Await(lambda done: self.runner.component(FeedReads).after_sync(partial(done, None)))
 
     # ---- the other seats
 
@@ -338,7 +338,7 @@ class _Page:
         while some := keys[len(found) : len(found) + FEED_KEYS_MAX]:
             count = len(found)
             if not found or (size < 2 * SIZE_MAX and self.task.runner.now_ns < until_ns):
-                read = partial(self.task.runner.task(FeedReads).read, [key[8:] for key in some], self._quorum())
+                read = partial(self.task.runner.component(FeedReads).read, [key[8:] for key in some], self._quorum())
                 for key, state in zip(some, (yield Await(read)), strict=True):
                     if state is None:
                         break

@@ -48,15 +48,15 @@ class Standby(BackgroundTask):
         self._guard()
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.STANDBY: self._handle}
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - any change may matter
-        """See `BackgroundTask`."""
+        """See `Component`."""
         self._majorities = {}
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         role = self.role
         if role.phase == Phase.PRIMARY:
             return {}
@@ -128,7 +128,7 @@ class Standby(BackgroundTask):
         clock.tick()
 
     def linked(self, peer: Peer) -> None:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         if self.role.term:
             self._tell(peer)
 

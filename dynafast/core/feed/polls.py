@@ -63,15 +63,15 @@ class FeedPolls(BackgroundTask):
         self._trim_ns = 0
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.FEED: self._poll}
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - any change may do it
-        """See `BackgroundTask`."""
+        """See `Component`."""
         self._copies = 0
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         log = self.log
         if log is None:
             return {}

@@ -24,7 +24,7 @@ from dynafast._ext.request.counting import has_seats, majority
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.polls import RETRY, FeedPolls
 from dynafast.core.gc.by_key import KeyCollection
@@ -76,7 +76,7 @@ class _ReadKey:
     state: State | None = None
 
 
-class FeedReads(BackgroundTask):
+class FeedReads(RequestHandler):
     """Responds to STATES, and to CONFIRM and SETTLE for the reads of other nodes."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -85,14 +85,14 @@ class FeedReads(BackgroundTask):
         self._refused_epoch = 0  # see `follow_refusal`
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.STATES: self._states, Op.CONFIRM: self._on_confirm, Op.SETTLE: self._on_settle}
 
     # ---- the node that leads a read
 
     def _states(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """STATES [stored keys] -> {"node": id, "states": [state or null, ...]}."""
-        polls = self.runner.task(FeedPolls)
+        polls = self.runner.component(FeedPolls)
         keys = fields[0]
         if not _are_keys(keys, 0):
             raise BadRequestError(f"STATES must list at most {FEED_KEYS_MAX} keys of 1 to {KEY_MAX} bytes")
@@ -178,7 +178,7 @@ class FeedReads(BackgroundTask):
             try:
                 if seats and isinstance(given, bytes):
                     record = Record.decode(given)
-                    if not self.runner.task(KeyCollection).reaped(sender, key, record):
+                    if not self.runner.component(KeyCollection).reaped(sender, key, record):
                         replica.merge(key, record)
                     result = True
                 elif seats and recalls(replica, key, given):

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.stages import FormatStage, load_stage, save_stage
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
@@ -44,7 +44,7 @@ EARLIER = "it runs an earlier release: install the current one there"
 Done = Callable[[FormatStage | None, DynafastError | None], None]
 
 
-class FormatSwitch(BackgroundTask):
+class FormatSwitch(RequestHandler):
     """Answers UPGRADE, and keeps nodes of earlier releases out of a cluster that has switched.
 
     Attributes:
@@ -66,11 +66,11 @@ class FormatSwitch(BackgroundTask):
         self.runner.requests.ranks_once = stage >= FormatStage.ENABLED_5
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.UPGRADE: self._handle}
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {"format": self.stage.enabled}
 
     def told(self) -> dict[str, object]:

@@ -49,16 +49,16 @@ class AtomicExpiry(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=False)
-        self._steps = runner.task(PageSteps)
+        self._steps = runner.component(PageSteps)
         self._attempts: list[_Attempt] = []
         self.changed(set(range(cluster.facts.partitions)))
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return self._steps.serve({Op.GC_PROMISE: self._promise, Op.GC_ACCEPT: self._accept})
 
     def changed(self, partitions: set[int]) -> None:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         view = self.cluster.view
         for partition in partitions:
             self.queue.routes[partition] = route(view.holders[partition]) if view.own[partition] else None

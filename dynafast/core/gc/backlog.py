@@ -51,7 +51,7 @@ class Backlog(BackgroundTask):
         return self.tombstones + self.expired + self._last.unswept
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         age_ms = to_ms(max(0, self.cluster.clock.now() - self._last.oldest)) if self.total else 0
         counts = {"tombstones": self.tombstones, "expired": self.expired, "unswept": self._last.unswept}
         return {"garbage": {**counts, "oldest_ms": age_ms}}

@@ -23,7 +23,7 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.data.reaping import count_clearances
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.page_steps import TIMEOUT_MS, Responses
@@ -62,7 +62,7 @@ class Barrier:
         return [key for key in keys if xxh32_intdigest(key) not in self.busy] if self.busy else keys
 
 
-class Barriers(BackgroundTask):
+class Barriers(RequestHandler):
     """Begins fences, and takes part in those of other nodes.
 
     Attributes:
@@ -84,7 +84,7 @@ class Barriers(BackgroundTask):
         self._spacing_ns = 0  # how much longer a leader waits unless it is in a hurry
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.GC_FENCE: self._handle_barrier, Op.GC_FENCED: self._handle_result}
 
     def mark(self) -> int:

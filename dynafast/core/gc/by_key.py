@@ -143,7 +143,7 @@ class KeyCollection(BackgroundTask):
         self.changed(set(range(cluster.facts.partitions)))
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.ROUND: self._handle_round, Op.REAP: self._handle_reap, Op.PREFETCH: self._handle_prefetch}
 
     @property
@@ -158,7 +158,7 @@ class KeyCollection(BackgroundTask):
         return next(filter(None, reasons), None) if self._waiting else None
 
     def changed(self, partitions: set[int]) -> None:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         for partition in partitions:
             self._led[partition] = self.leads(partition)
 
@@ -456,7 +456,7 @@ class KeyCollection(BackgroundTask):
                 if self.cluster.replica.gc.reap(item.key, item.digest, item.actors):
                     done.append(item)
         if done:
-            self.runner.task(Backlog).note_reaped([item.key for item in done if item.actors is None])
+            self.runner.component(Backlog).note_reaped([item.key for item in done if item.actors is None])
             self.runner.trace("round.reaped", keys=len(done))
 
     def _tell(self) -> None:

@@ -92,8 +92,8 @@ class PageCollection(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=True)
-        self._steps, self._barriers = runner.task(PageSteps), runner.task(Barriers)
-        self._by_key, self._backlog = runner.task(KeyCollection), runner.task(Backlog)
+        self._steps, self._barriers = runner.component(PageSteps), runner.component(Barriers)
+        self._by_key, self._backlog = runner.component(KeyCollection), runner.component(Backlog)
         self._barriers.on_barrier = self._pass_fence
         self._sealed_ns = 0
         self._verifying = 0
@@ -107,16 +107,16 @@ class PageCollection(BackgroundTask):
         self.changed(set(range(cluster.facts.partitions)))
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return self._steps.serve({Op.GC_VERIFY: self._verify, Op.GC_REAP: self._reap})
 
     def changed(self, partitions: set[int]) -> None:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         for p in partitions:
             self.queue.routes[p] = route(epochs.verifiers(self.cluster, p)) if self._by_key.leads(p) else None
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         waiting = len(self.queue) + self._by_key.waiting
         reason = self._hindrance() or self._by_key.reason or self._objection
         return {"tombstones": {"waiting": waiting, "reason": reason if waiting or self._backlog.total else None}}

@@ -14,7 +14,7 @@ from dynafast._ext.request.triage import is_page_of_keys
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Component, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
@@ -56,7 +56,7 @@ class Responses:
         return next((f"{peer.name}: {error}" for peer, error in self.errors.items()), None)
 
 
-class PageSteps(BackgroundTask):
+class PageSteps(Component):
     """The steps that wait at this node."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:

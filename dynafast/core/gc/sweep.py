@@ -41,13 +41,13 @@ class Sweep(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._expiry, self._collection = runner.task(AtomicExpiry), runner.task(PageCollection)
-        self._backlog, self._timekeeper = runner.task(Backlog), runner.task(Timekeeper)
+        self._expiry, self._collection = runner.component(AtomicExpiry), runner.component(PageCollection)
+        self._backlog, self._timekeeper = runner.component(Backlog), runner.component(Timekeeper)
         self._triage = Triage(
             runner.requests,
             expired=self._expiry.queue,
             tombstones=self._collection.queue,
-            trim=runner.task(KeyCollection).add,
+            trim=runner.component(KeyCollection).add,
             unverified=self._timekeeper.unverified,
         )
         self._offer, self._admission = self._triage.offer, runner.admission
@@ -64,7 +64,7 @@ class Sweep(BackgroundTask):
         self._again = self._again or bool(partitions)
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {"expired": self.cluster.replica.gc.expired}
 
     def tick(self, now_ns: int) -> None:

@@ -81,7 +81,7 @@ class Alarms(BackgroundTask):
         told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
         told += [STALLED] * self._stalled + self._of_store + self.disk
         told += [unreached_text(self.cluster)] if self._unreached else []
-        told += self.runner.task(Timekeeper).warnings() + self.runner.task(Certificate).warnings()
+        told += self.runner.component(Timekeeper).warnings() + self.runner.component(Certificate).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]
@@ -89,7 +89,7 @@ class Alarms(BackgroundTask):
         return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {"refused": self._overload.metrics(self.runner.now_ns)}
 
     def refused(self, id: bytes, refusal: RefusedError) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 from dynafast._ext.request.counting import has_seats, majority, shortfall
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.runner import BackgroundTask
+from dynafast.core.background.runner import Component
 from dynafast.core.health.alarms import Alarms
 
 Seats = tuple[tuple[Peer, int], ...]  # the replicas of a partition, each with its seats as bits
@@ -45,19 +45,19 @@ class _Voters:
         return has_seats(self.votes(seats), majority(replicas), len({peer.host for peer, _ in seats}), replicas)
 
 
-class Availability(BackgroundTask):
+class Availability(Component):
     """Adds ``available_partitions`` to STATUS."""
 
     _voters: tuple[list[Peer], list[Peer]] | None = None  # the readers and writers for which `_counts` was computed
     _counts: Counts
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
-        """See `BackgroundTask`."""
+        """See `Component`."""
         self._voters = None
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
-        unwritable = self.runner.task(Alarms).unwritable
+        """See `Component`."""
+        unwritable = self.runner.component(Alarms).unwritable
         readers = [peer for peer in self.cluster.view.peers if peer.usable]
         writers = [peer for peer in readers if not (unwritable if peer.me else peer.full)]
         if self._voters != (readers, writers):

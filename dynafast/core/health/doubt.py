@@ -48,7 +48,7 @@ class Doubt(BackgroundTask):
             self._confirmed.add(peer)
 
     def linked(self, _peer: Peer) -> None:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         self._doubt()
 
     def tick(self, now_ns: int) -> None:

@@ -94,7 +94,7 @@ class FailureDetector(BackgroundTask):
         self._stalled_since_ns = 0  # when this node first saw its unfinished flush; 0: no flush is unfinished
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.PING: self._ping}
 
     def dialled(self, connection: Connection) -> None:
@@ -125,7 +125,7 @@ class FailureDetector(BackgroundTask):
             return
         look_ns = max(LOOK_NS, LOOK_EACH_NS * len(self._round))
         ping_ns = max(PING_NS, PING_EACH_NS * len(self._round))
-        outliers = self.runner.task(HealthMonitor).outliers
+        outliers = self.runner.component(HealthMonitor).outliers
         while self._round and self._round[0].look_ns <= now_ns:
             watch = self._round.popleft()
             if self._watches.get(watch.peer.id) is not watch or watch.peer.link is None:
@@ -203,10 +203,10 @@ class FailureDetector(BackgroundTask):
             warnings, space = told_sentences(result.get("warnings")), space_from_wire(result.get("disk"))
             self.cluster.hear(watch.peer.id, Report(keys, size, sequence, warnings, space))
             watch.peer.full = result.get("full") is True
-            self.runner.task(HealthMonitor).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
-            self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
-            self.runner.task(Doubt).hear(watch.peer, result, requested_ns)
-            self.runner.task(HintReports).hear(watch.peer, result, requested_ns)
+            self.runner.component(HealthMonitor).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
+            self.runner.component(Timekeeper).hear(watch.peer, result, requested_ns)
+            self.runner.component(Doubt).hear(watch.peer, result, requested_ns)
+            self.runner.component(HintReports).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
         self.runner.call(watch.peer, Op.PING, [], RESPONSE_MS, done)
@@ -223,12 +223,12 @@ class FailureDetector(BackgroundTask):
             response |= {
                 "sequence": self.cluster.replica.journal.last,
                 "stalled_ms": stalled_ns // 1_000_000,
-                "warnings": self.runner.task(Alarms).sentences(),
+                "warnings": self.runner.component(Alarms).sentences(),
                 "disk": space_to_wire(self.cluster.store.space()),
-                "full": self.runner.task(Alarms).unwritable,
-                "health": self.runner.task(HealthMonitor).report(),
-                "settled": self.runner.task(Doubt).is_settled(),
-                **self.runner.task(Timekeeper).report(to_peer=True),
+                "full": self.runner.component(Alarms).unwritable,
+                "health": self.runner.component(HealthMonitor).report(),
+                "settled": self.runner.component(Doubt).is_settled(),
+                **self.runner.component(Timekeeper).report(to_peer=True),
             }
             if not response["settled"]:
                 response["hinted"] = sorted(self.cluster.replica.hints.pending)

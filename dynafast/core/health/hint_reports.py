@@ -6,14 +6,14 @@ Such a hint is a write that this node has missed, so it cannot be a settled home
 from typing import Any
 
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.background.runner import BackgroundRunner, Component
 from dynafast.core.cluster.entries import is_node_id
 from dynafast.core.cluster.state import ClusterState
 
 NEVER_NS = -1
 
 
-class HintReports(BackgroundTask):
+class HintReports(Component):
     """What each peer has last said about its hints."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:

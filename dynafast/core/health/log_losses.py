@@ -1,9 +1,9 @@
 """Shows in ``status`` how many lines of the log were lost, since the log itself may be unable to say so."""
 
-from dynafast.core.background.runner import BackgroundTask
+from dynafast.core.background.runner import Component
 
 
-class LogLosses(BackgroundTask):
+class LogLosses(Component):
     """What the shell tells about its log.
 
     Attributes:

@@ -190,7 +190,7 @@ class HealthMonitor(BackgroundTask):
     def _check_store(self, now_ns: int) -> None:
         """Keep `Peer.full` of this node set while its store fails. The request path sets it too, at the first error."""
         me = self.cluster.me
-        if self.runner.task(Alarms).unwritable or (me.full and self._relay_until_ns is None):
+        if self.runner.component(Alarms).unwritable or (me.full and self._relay_until_ns is None):
             me.full, self._relay_until_ns = True, now_ns + RELAY_NS
         elif self._relay_until_ns is not None and now_ns >= self._relay_until_ns:
             me.full, self._relay_until_ns = False, None

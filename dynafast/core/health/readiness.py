@@ -18,7 +18,7 @@ class Readiness:
     def problem(self) -> str | None:
         """Say why the node is not ready; None: it is. Anybody may read this, so it names no node and no address."""
         cluster, own = self._cluster, self._cluster.own
-        if self._runner.task(Certificate).keeps_clients_out:
+        if self._runner.component(Certificate).keeps_clients_out:
             return "the certificate has expired, or is not valid yet"
         if own.status is not Status.UP:
             return own.status.value
@@ -26,7 +26,7 @@ class Readiness:
             return "starting"
         if cluster.clock.ahead:
             return Fault.CLOCK_AHEAD.value
-        if self._runner.task(HealthMonitor).fault is Fault.PARTLY_CUT_OFF:
+        if self._runner.component(HealthMonitor).fault is Fault.PARTLY_CUT_OFF:
             return Fault.PARTLY_CUT_OFF.value
         reached = [entry for entry in cluster.members() if entry.id != own.id and cluster.peers[entry.id].usable]
         hosts = len({entry.host for entry in (own, *reached)})
@@ -35,7 +35,9 @@ class Readiness:
             return f"a quorum needs {needed} hosts, and this node reaches {hosts}"
         # After a start at a new IP address, DNS caches may hide this node from peers that it can reach itself. Later, a
         # peer that does not call is more likely at fault than this node.
-        if not self._was_ready and not all(self._runner.task(Incarnations).has_called(entry.id) for entry in reached):
+        if not self._was_ready and not all(
+            self._runner.component(Incarnations).has_called(entry.id) for entry in reached
+        ):
             return "other nodes have not connected to this one yet"
         self._was_ready = True
         return None

@@ -84,7 +84,7 @@ class Timekeeper(BackgroundTask):
         self.changed(set())
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
-        """See `BackgroundTask`."""
+        """See `Component`."""
         self._hosts = len({entry.host for entry in self.cluster.members()})
         self._clock.alone = self._hosts == 1
         if self._clock.alone:
@@ -238,7 +238,7 @@ class Timekeeper(BackgroundTask):
                 self.runner.trace("clock.wrong", problem=self.warnings()[0])
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         clock = self._clock
         offset_ms = clock.system_ms - clock.steady_ms
         return {"clock": {"offset_ms": offset_ms, "verified": clock.verified, "wrong": bool(self.warnings())}}

@@ -37,7 +37,7 @@ class Gossip(BackgroundTask):
         self._next_round_ns = 0
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.GOSSIP: self._handle}
 
     def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -155,7 +155,7 @@ class Gossip(BackgroundTask):
         def done(result: Any, _error: DynafastError | None) -> None:
             if isinstance(result, dict) and result.get("same") is True:
                 self.cluster.learn([])  # writes the entries that the store has refused so far
-                self.runner.task(Incarnations).heard()
+                self.runner.component(Incarnations).heard()
             elif peer.link is not None:
                 self._exchange(peer)
 
@@ -173,7 +173,7 @@ class Gossip(BackgroundTask):
             if error is not None or not isinstance(result, dict):
                 return  # a later exchange asks again
             self._take(result.get("entries", []))
-            self.runner.task(Incarnations).heard()
+            self.runner.component(Incarnations).heard()
             want = result.get("want")
             wanted = [
                 self.cluster.membership.entries[id].to_wire()

@@ -39,7 +39,7 @@ class JoinServer(BackgroundTask):
         self._next_ns = 0
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.JOIN: self._receive}
 
     def tick(self, now_ns: int) -> None:
@@ -60,7 +60,7 @@ class JoinServer(BackgroundTask):
                 continue
             found[dead.id] = self._away_ns.get(dead.id, now_ns)
             if now_ns - found[dead.id] >= AWAY_NS:
-                self.runner.task(MemberChanges).remove(dead, lambda _error: None, accept_loss=False, replaced=True)
+                self.runner.component(MemberChanges).remove(dead, lambda _error: None, accept_loss=False, replaced=True)
         self._away_ns = found
 
     def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -82,7 +82,7 @@ class JoinServer(BackgroundTask):
                 f"the clock of {self.cluster.own.name} is wrong: join through another node", code="clock-ahead"
             )
         if host is not None:
-            self.runner.task(Gossip).ask_everybody(partial(self._replace_host, connection, id, name, asker, host))
+            self.runner.component(Gossip).ask_everybody(partial(self._replace_host, connection, id, name, asker, host))
         elif replaced is None:
             self._check_name(name, asker)
             self._admit(connection, id, name, asker)
@@ -90,7 +90,7 @@ class JoinServer(BackgroundTask):
             self._replace(connection, id, name, asker, replaced)
         else:  # the replaced node has gone already, or only other members have heard of it
             again = partial(self._replace, connection, id, name, asker, replaced)
-            self.runner.task(Gossip).ask_everybody(again)
+            self.runner.component(Gossip).ask_everybody(again)
 
     def _replace(self, connection: Connection, id: int, name: str, asker: bytes, replaced: str) -> None:
         dead = self._member(replaced, asker)
@@ -116,7 +116,7 @@ class JoinServer(BackgroundTask):
         if dead is None:
             removed(None)
         else:
-            self.runner.task(MemberChanges).remove(dead, removed, accept_loss=False, replaced=True)
+            self.runner.component(MemberChanges).remove(dead, removed, accept_loss=False, replaced=True)
 
     def _is_only_a_dead_host(self, name: str) -> bool:
         """Whether no node ever had this name, but a host has, of which no member responds."""
@@ -128,7 +128,7 @@ class JoinServer(BackgroundTask):
 
     def _replace_host(self, connection: Connection, id: int, name: str, asker: bytes, host: str) -> None:
         """Remove all members of *host*, and admit the first node of the machine that takes its place."""
-        changes = self.runner.task(MemberChanges)
+        changes = self.runner.component(MemberChanges)
         known = [entry for _, entry in sorted(self.cluster.membership.entries.items()) if entry.host == host]
         dead = [] if self._has_joined(asker) else [entry for entry in known if entry.member]
 
@@ -184,7 +184,7 @@ class JoinServer(BackgroundTask):
         self._promised[name] = (asker, self.runner.now_ns + RESERVE_NS)
         entries = [entry.to_wire() for _, entry in sorted(self.cluster.membership.entries.items())]
         response = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.epoch, "entries": entries}
-        response["stage"] = int(self.runner.task(FormatSwitch).stage)
+        response["stage"] = int(self.runner.component(FormatSwitch).stage)
         if predecessor is not None:
             response["replaced"] = predecessor.id
         connection.reply(id, {**response, "time": from_ms(self.cluster.clock.steady_ms)})

@@ -71,7 +71,7 @@ class MemberChanges(BackgroundTask):
         self._departures = 0  # how often this node has asked for permits to leave
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {
             Op.LEAVE: self._leave,
             Op.STAY: self._stay,
@@ -138,11 +138,11 @@ class MemberChanges(BackgroundTask):
                 if gone.member:
                     again()
                 else:  # the node that was asked first may have been lost before it told the others
-                    self.runner.task(Gossip).tell_removed(gone, told)
+                    self.runner.component(Gossip).tell_removed(gone, told)
             except RequestError as error:
                 _fail(connection, id, error)
 
-        self.runner.task(Gossip).ask_everybody(asked)
+        self.runner.component(Gossip).ask_everybody(asked)
 
     def _pass_on(self, entry: Entry, connection: Connection, id: int, op: Op, fields: list[Any]) -> bool:
         """Pass a request on to the node that it is about, and answer with what that says; False if it is this node."""
@@ -235,7 +235,7 @@ class MemberChanges(BackgroundTask):
             return
         if self._may_yet_leave():
             raise RefusedError(f"{entry.name} is still asking for permission to leave", code="change-in-progress")
-        if not self.runner.task(Leave).can_cancel():
+        if not self.runner.component(Leave).can_cancel():
             raise _too_late(entry.name)
         if cluster.own.status is Status.LEAVING:
             cluster.change_own(Batch(), status=Status.UP)
@@ -293,7 +293,7 @@ class MemberChanges(BackgroundTask):
                 return
             known = self.cluster.membership.entries.get(entry.id, entry)
             try:
-                self.runner.task(Gossip).mark_removed(
+                self.runner.component(Gossip).mark_removed(
                     known, lambda kept: done(None if kept else _little_known(entry.name))
                 )
             except StoreError as refused:

@@ -25,7 +25,7 @@ def is_unreached(cluster: ClusterState, runner: BackgroundRunner) -> bool:
     if own.seats:
         return False
     callers = [entry.id for entry in cluster.members() if entry.host != own.host and entry.status is not Status.JOINING]
-    return bool(callers) and not any(map(runner.task(Incarnations).has_called, callers))
+    return bool(callers) and not any(map(runner.component(Incarnations).has_called, callers))
 
 
 def unreached_text(cluster: ClusterState) -> str:

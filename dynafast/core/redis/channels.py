@@ -52,7 +52,7 @@ class Channels(BackgroundTask):
         self._owed_goodbye: set[bytes] = set()  # members to which this node has yet to say it
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.PUBLISH: self._handle, Op.GOODBYE: self._hear_goodbye, Op.SUBSCRIPTIONS: self._report}
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.redis.surveys import are_words
 from dynafast.errors import DynafastError, PeerProtocolError
@@ -43,7 +43,7 @@ def digest_of(source: bytes) -> bytes:
     return sha1(source, usedforsecurity=False).hexdigest().encode()
 
 
-class ScriptCache(BackgroundTask):
+class ScriptCache(RequestHandler):
     """The scripts of one node. It responds to SCRIPTS."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -53,7 +53,7 @@ class ScriptCache(BackgroundTask):
         self._is_copying = False
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.SCRIPTS: self._respond}
 
     def source(self, digest: bytes) -> bytes | None:

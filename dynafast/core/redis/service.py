@@ -73,14 +73,14 @@ class Redis:
             cluster=cluster,
             runner=runner,
             access=access,
-            channels=runner.task(Channels),
+            channels=runner.component(Channels),
             census=Census(cluster, runner),
-            failover=Failover(cluster, runner.task(HealthMonitor)),
-            upgrade=runner.task(FormatSwitch),
+            failover=Failover(cluster, runner.component(HealthMonitor)),
+            upgrade=runner.component(FormatSwitch),
             settings=settings,
-            scripts=runner.task(ScriptCache),
+            scripts=runner.component(ScriptCache),
             surveys=Surveys(cluster, runner),
-            connections=runner.task(RedisShutdown).connections,
+            connections=runner.component(RedisShutdown).connections,
         )
 
     def tick(self, now_ns: int) -> None:
@@ -107,11 +107,11 @@ class Redis:
 
     def lost_framing(self, connection: Connection) -> None:
         """A command is malformed, or too large to be skipped. The connection closes by itself."""
-        self._node.runner.task(Closures).note(Limit.BAD_FRAMING, connection)
+        self._node.runner.component(Closures).note(Limit.BAD_FRAMING, connection)
 
     def overran(self, connection: Connection) -> None:
         """A subscriber has left too many messages unread. The connection closes by itself."""
-        self._node.runner.task(Closures).note(Limit.SLOW_SUBSCRIBER, connection)
+        self._node.runner.component(Closures).note(Limit.SLOW_SUBSCRIBER, connection)
 
     def dropped(self, connection: Connection) -> None:
         """A connection has ended."""

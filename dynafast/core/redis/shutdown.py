@@ -30,7 +30,7 @@ class RedisShutdown(BackgroundTask):
         self._draining = Draining()
         self._awaited: list[RespConnection] = []
         self._deadline_ns = 0
-        runner.task(Leave).drain_redis = self.drain
+        runner.component(Leave).drain_redis = self.drain
 
     def drain(self) -> bool:
         """Drain the connections, unless that has begun. Return whether they have ended, or their time is over."""
@@ -39,7 +39,7 @@ class RedisShutdown(BackgroundTask):
         return self._is_done
 
     def _begin(self) -> None:
-        self.runner.task(HealthMonitor).redis_is_closed = True
+        self.runner.component(HealthMonitor).redis_is_closed = True
         now_ns = self.runner.now_ns
         self.has_begun, self._deadline_ns = True, now_ns + LIMIT_NS
         self._awaited = list(self.connections)
@@ -57,4 +57,4 @@ class RedisShutdown(BackgroundTask):
             for connection in self._awaited:
                 connection.close()
             self._is_done = True
-            self.runner.task(Channels).say_goodbye()
+            self.runner.component(Channels).say_goodbye()

@@ -112,7 +112,7 @@ class AntiEntropy(BackgroundTask):
         return sorted(set().union(*(pair.differing for pair in self._pairs.values())))
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {"differ": self.differ()}
 
     # ---- who compares what
@@ -243,7 +243,7 @@ class AntiEntropy(BackgroundTask):
             theirs, ours, rest = yield from comparison.page(rest, limit)
             give = [key for key in ours if key not in theirs]
             differ = [key for key in theirs if ours.get(key) != theirs[key]]
-            with self.runner.task(Offers).pulling(differ) as free:
+            with self.runner.component(Offers).pulling(differ) as free:
                 take = free
                 while take:
                     records = yield from self._read(pair, partition, take[:MESSAGE_RECORDS_MAX])
@@ -267,7 +267,7 @@ class AntiEntropy(BackgroundTask):
         """Merge a record of the peer; return the digest of the result, or None if it could not be merged."""
         if not self.cluster.view.own[partition]:
             return None  # this node has given its seat away meanwhile
-        if self.runner.task(KeyCollection).reaped(pair.peer.id, key, record):
+        if self.runner.component(KeyCollection).reaped(pair.peer.id, key, record):
             return record.digest()
         try:
             merged = self.cluster.replica.merge(key, record)
@@ -294,7 +294,9 @@ class AntiEntropy(BackgroundTask):
 
     def _deliver(self, peer: Peer, partition: int, packed: Packed, resume: Callable[[object], None]) -> None:
         def send() -> None:
-            self.runner.task(Offers).deliver(peer, partition, packed, lambda merged, error: resume((merged, error)))
+            self.runner.component(Offers).deliver(
+                peer, partition, packed, lambda merged, error: resume((merged, error))
+            )
 
         self.runner.admission.run(send)
 

@@ -76,7 +76,7 @@ class FileRepair(BackgroundTask):
             self._conversations.start(self._give_up((due[first:] + due[:first])[:TOGETHER_MAX]), self._ended)
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`. Peers read this in step 2."""
+        """See `Component`. Peers read this in step 2."""
         files = self.cluster.store.corrupt_files
         partitions = self.cluster.replica.corrupt_partitions.union(*map(self._span, files))
         return {"corrupt": {"files": len(files), "partitions": sorted(partitions), "giving_up": self._giving_up}}
@@ -104,7 +104,7 @@ class FileRepair(BackgroundTask):
             if file not in self._left:
                 self._left[file] = set(self._span(file))
                 self.runner.trace("file.corrupt", file=file.name, partitions=len(self._left[file]))
-        self.runner.task(Alarms).disk = [self._warning(file) for file in files]
+        self.runner.component(Alarms).disk = [self._warning(file) for file in files]
 
     def _still_corrupt(self, partitions: list[int]) -> list[int]:
         """Have the store check its verdicts again, and return those of *partitions* that must still be given up."""
@@ -220,7 +220,7 @@ class FileRepair(BackgroundTask):
             given.setdefault(seat.partition, {})[seat.seat] = (NOBODY, seat.k + 1)
             identity.put_given(batch, seat.partition, seat.seat, NOBODY, seat.k + 1)
         if seats:
-            self.runner.task(CorruptionRepair).begin_epoch()
+            self.runner.component(CorruptionRepair).begin_epoch()
             kept = [seat for seat in cluster.own_seats() if seat.partition not in partitions]
             modes = {seat.partition: (MODE_NONE, b"") for seat in seats}
             cluster.change_own(batch, seats=kept, given=given, modes=modes)

@@ -74,7 +74,7 @@ class CorruptionRepair(BackgroundTask):
                 self._conversations.start(self._tell_epoch(partition), partial(self._has_told, partition))
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {"damaged": len(self.cluster.replica.corrupt_keys)}
 
     def heals(self, partition: int) -> bool:
@@ -97,7 +97,7 @@ class CorruptionRepair(BackgroundTask):
             return False
         self._lost.discard(object_key)
         self.cluster.replica.restore(object_key, record)
-        self.runner.task(Barriers).healed += 1
+        self.runner.component(Barriers).healed += 1
         return True
 
     def _heal(self, object_key: bytes) -> None:
@@ -154,7 +154,7 @@ class CorruptionRepair(BackgroundTask):
             replica.restore(object_key, found)
         else:
             replica.forget(object_key)
-        self.runner.task(Barriers).healed += 1
+        self.runner.component(Barriers).healed += 1
         self.runner.trace("record.healed", key=object_key[8:72], copies=intact, corrupt_too=corrupt_too)
 
     def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:

@@ -74,7 +74,7 @@ class HintedHandoff(BackgroundTask):
             self._deliveries = {id: it for id, it in self._deliveries.items() if id in hinted or it.asked or it.queued}
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         rows = []
         for target, (count, size) in sorted(self.cluster.replica.hints.pending.items()):
             entry = self.cluster.membership.entries.get(target)
@@ -175,7 +175,7 @@ class HintedHandoff(BackgroundTask):
             )
             delivery.refused_epoch = follow_refusal(self.cluster, error, delivery.refused_epoch)
 
-        self.runner.task(Offers).deliver(peer, partition, packed, done)
+        self.runner.component(Offers).deliver(peer, partition, packed, done)
 
     def _delivered(self, delivery: Delivery, items: list[tuple[bytes, bytes, int]], merged: list[Any]) -> None:
         """End the hints whose records the target has merged and flushed, unless a record has changed since."""

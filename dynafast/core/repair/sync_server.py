@@ -17,7 +17,7 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE, MODE_PULLED, MODE_SEATED
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import MESSAGE_BYTES_MAX
-from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.entries import is_node_id
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.repair.corrupt_records import CorruptionRepair
@@ -31,11 +31,11 @@ RESPONSE_KEYS_MAX = 1000  # in one answer to KEYS
 REQUEST_RECORDS_MAX = 256  # in one READ, OFFER, MERGE or HINT
 
 
-class SyncServer(BackgroundTask):
+class SyncServer(RequestHandler):
     """Answers ROOTS, TREE, KEYS, PIECES, READ, OFFER, MERGE and HINT."""
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {
             Op.ROOTS: self._roots,
             Op.TREE: self._tree,
@@ -165,7 +165,7 @@ class SyncServer(BackgroundTask):
         self._check_merge(partition, epoch)
         if self.cluster.store.refusal is not None:
             raise StoreError(self.cluster.store.refusal)
-        verdicts = [int(self.runner.task(Offers).judge(connection, key, digest)) for key, digest in items]
+        verdicts = [int(self.runner.component(Offers).judge(connection, key, digest)) for key, digest in items]
         if Verdict.HAVE in verdicts:
             self.runner.when_synced(lambda: connection.reply(id, verdicts))
         else:
@@ -185,18 +185,18 @@ class SyncServer(BackgroundTask):
         if len(items) > REQUEST_RECORDS_MAX or not all(self._is_key(partition, key) for key, _ in records):
             raise PeerProtocolError(f"MERGE must carry at most {REQUEST_RECORDS_MAX} records, all of the partition")
         for key, _ in records:
-            self.runner.task(Offers).arrived(key)
+            self.runner.component(Offers).arrived(key)
         self._check_merge(partition, epoch)
         mode = self.cluster.replica.mode(partition)
         merged: list[int | None] = []
         for key, record in records:
             try:
-                if self.runner.task(KeyCollection).reaped(connection.peer, key, record):
+                if self.runner.component(KeyCollection).reaped(connection.peer, key, record):
                     digest = record.digest()
                 else:
                     digest = self.cluster.replica.merge(key, record).digest()
             except CorruptRecordError:
-                merged.append(record.digest() if self.runner.task(CorruptionRepair).offer(key, record) else None)
+                merged.append(record.digest() if self.runner.component(CorruptionRepair).offer(key, record) else None)
             else:
                 merged.append(digest if mode == MODE_SEATED else None)
         self.runner.when_synced(lambda: connection.reply(id, merged))

@@ -131,7 +131,7 @@ class Scrub(BackgroundTask):
             self.cluster.write(Batch([(Family.META, _SCRUB, self._partition.to_bytes(4, "big"))]))
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         replica = self.cluster.replica
         return {
             "trees": {

@@ -57,11 +57,11 @@ class Handover(BackgroundTask):
         self._started_ns: int | None = None
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.HOME: self._respond}
 
     def changed(self, _partitions: set[int]) -> None:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         self._health = []
 
     def linked(self, _peer: Peer) -> None:
@@ -90,7 +90,7 @@ class Handover(BackgroundTask):
     def _settle(self, now_ns: int) -> None:
         if not (candidates := self._complete.intersection(self._new)):
             return
-        latest_ns = min(now_ns - PATIENCE_NS, self.runner.task(HintReports).clear_ns())
+        latest_ns = min(now_ns - PATIENCE_NS, self.runner.component(HintReports).clear_ns())
         for partition in candidates:
             if self._new[partition] <= latest_ns:
                 self._enter(partition, Tenure.SETTLED)

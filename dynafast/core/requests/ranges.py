@@ -8,7 +8,7 @@ from dynafast._ext.request.counting import majority
 from dynafast._ext.request.page import cursor_name
 from dynafast._ext.request.slices import Span
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.errors import AccessDeniedError, BadRequestError, TooLargeError
 from dynafast.limits import ITEM_KEY_MAX, KEY_MAX, RANGE_MAX, RANGE_MAX_COUNT, REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.protocol import ATOMIC_PREFIX, Op
@@ -27,11 +27,11 @@ _NUMBERS = {
 }
 
 
-class Ranges(BackgroundTask):
+class Ranges(RequestHandler):
     """Takes the requests for ranges of items. They are not background work, and never wait for admission."""
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {
             Op.RANGE: partial(self._range, Op.RANGE),
             Op.SLOPPY_RANGE: partial(self._range, Op.SLOPPY_RANGE),

@@ -83,7 +83,7 @@ class Scans(BackgroundTask):
         self._conversations = Conversations(runner, SCANS_MAX, response_ms=RESPONSE_MS, awaited=True)
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.SCAN: self._scan, Op.SAME: self._same, Op.LIST: self._list}
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same

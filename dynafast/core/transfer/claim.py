@@ -47,7 +47,7 @@ class Claim(BackgroundTask):
         self._next_ns = 0
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.CLAIM: self._claim, Op.UNCLAIM: self._unclaim}
 
     def granted(self, partition: int) -> bool:
@@ -102,7 +102,7 @@ class Claim(BackgroundTask):
         match fields:
             case [[*listed], removals] if len(listed) <= CLAIMS_MAX:
                 claims = self.cluster.seats.from_wire(listed)
-                self.runner.task(Gossip).check_heard(connection.peer, removals)
+                self.runner.component(Gossip).check_heard(connection.peer, removals)
             case _:
                 raise PeerProtocolError(f"CLAIM must list at most {CLAIMS_MAX} [partition, seat, k]")
         cluster = self.cluster

@@ -61,7 +61,7 @@ class Drop(BackgroundTask):
         if not self._due or now_ns < self._next_ns or self._conversations.full:
             return
         self._next_ns = now_ns + LOOK_NS
-        taking = self.runner.task(TransferReceiver)
+        taking = self.runner.component(TransferReceiver)
         due: dict[int, list[Peer]] = {}
         for partition in sorted(self._due):
             if self._due[partition][0] > now_ns or partition in self._busy or taking.busy(partition):
@@ -77,7 +77,7 @@ class Drop(BackgroundTask):
             self._start(due)
 
     def metrics(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {"dropping": len(self._due)}
 
     # ---- what is unwanted
@@ -173,7 +173,7 @@ class Drop(BackgroundTask):
     def _drop(self, partitions: list[int], roots: dict[int, int | None]) -> None:
         cluster, runner = self.cluster, self.runner
         left = [p for p in partitions if self._is_unwanted(p) and cluster.replica.mode(p) != MODE_NONE]
-        left = [p for p in left if not runner.task(TransferReceiver).busy(p)]  # this node was given a seat since
+        left = [p for p in left if not runner.component(TransferReceiver).busy(p)]  # this node was given a seat since
         left = [p for p in left if cluster.replica.trees.root(p) == roots[p]]  # not written to since
         while left:
             batch = Batch(frees_space=True)

@@ -43,7 +43,7 @@ class Seating:
             return
         by_giver: dict[bytes, list[Transfer]] = {}
         for transfer in transfers:
-            if self._runner.task(CorruptionRepair).heals(transfer.partition):
+            if self._runner.component(CorruptionRepair).heals(transfer.partition):
                 # The owner's copy may be the last one. It is asked only as long as the owner has the seat.
                 transfer.back_off("a corrupt record of this node must be repaired first", now_ns)
                 continue

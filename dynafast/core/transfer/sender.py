@@ -53,7 +53,7 @@ class TransferSender(BackgroundTask):
         self.changed(set(cluster.given))
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.GIVE: self._give, Op.REMIND: self._reminded_by}
 
     def changed(self, partitions: set[int]) -> None:
@@ -108,8 +108,8 @@ class TransferSender(BackgroundTask):
                 gifts = self.cluster.seats.from_wire(offered)
             case _:
                 raise PeerProtocolError(f"REMIND must list at most {GIFTS_MAX} [partition, seat, k]")
-        if not self.runner.task(Gossip).lacks(removals):  # else wait for gossip and the next reminder
-            self.runner.task(TransferReceiver).remind(connection.peer, gifts)
+        if not self.runner.component(Gossip).lacks(removals):  # else wait for gossip and the next reminder
+            self.runner.component(TransferReceiver).remind(connection.peer, gifts)
         connection.reply(id, None)
 
     def _give(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -123,12 +123,12 @@ class TransferSender(BackgroundTask):
                 and all(is_uint(partition) and partition < self.cluster.facts.partitions for partition in partitions)
                 and len(set(partitions)) == len(partitions)
             ):
-                self.runner.task(Gossip).check_heard(connection.peer, removals)
+                self.runner.component(Gossip).check_heard(connection.peer, removals)
             case _:
                 raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
         cluster, runner = self.cluster, self.runner
         asker = connection.peer
-        gives = runner.task(MemberChanges).is_surely_member() and may_seat(cluster, asker)
+        gives = runner.component(MemberChanges).is_surely_member() and may_seat(cluster, asker)
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
         batch = Batch()
         response: list[Seat] = []
@@ -167,7 +167,7 @@ class TransferSender(BackgroundTask):
             or (cluster.seats.serves(asker, partition) and not self._is_left_over(partition, targets))
             or partition in cluster.seats.moving
             or not cluster.seats.can_give(partition, cluster.own.id, targets)
-            or self.runner.task(Claim).granted(partition)
+            or self.runner.component(Claim).granted(partition)
         ):
             return None
         return own[-1]

@@ -21,7 +21,7 @@ from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Conversation, Rest, Sleep
-from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundTask, Ops, RequestHandler
 from dynafast.core.feed.log import unlogged
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError
@@ -34,11 +34,11 @@ MERGE_COST = 4  # merging a record takes about as long as reading so many
 THROTTLED_NS = 250_000_000  # between two slices while compaction is behind
 
 
-class StreamServer(BackgroundTask):
+class StreamServer(RequestHandler):
     """The donor's side: answers STREAM."""
 
     def ops(self) -> Ops:
-        """See `BackgroundTask`."""
+        """See `Component`."""
         return {Op.STREAM: self._stream}
 
     def _stream(self, connection: Connection, id: int, fields: list[Any]) -> None:

@@ -106,7 +106,7 @@ def _drop_undeliverable(advance: Function, handoff: HintedHandoff, delivery: Any
 
 def _offer_if_leader(init: Function, sweep: Any, *given: object) -> None:
     init(sweep, *given)
-    offer, leads = sweep._offer, sweep.runner.task(KeyCollection).leads
+    offer, leads = sweep._offer, sweep.runner.component(KeyCollection).leads
     sweep._offer = lambda key, *more: offer(key, *more) if leads(sweep.cluster.partition_of(key)) else NEVER
 
 

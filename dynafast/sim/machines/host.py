@@ -189,7 +189,7 @@ class Host:
         node = self.process.node
         check_derived(self.name, self.disk, node.cluster.replica)
         # Runs are short and small. Hurry checkpoints and the scrub, so that writes and crashes fall into them.
-        checkpoints, scrub = node.runner.task(Checkpoints), node.runner.task(Scrub)
+        checkpoints, scrub = node.runner.component(Checkpoints), node.runner.component(Scrub)
         checkpoints.journal_max = self._upkeep.choice([512, 4096, checkpoints.journal_max])
         checkpoints.trees_per_tick = 1
         scrub.slot_ns = self._upkeep.choice([SECOND, scrub.slot_ns, scrub.slot_ns])

@@ -28,15 +28,15 @@ def _holder(cluster: ScenarioCluster) -> tuple[Host, Host]:
     cluster.rest()
     host, other, _ = cluster.holders(KEY)
     host.options.build_count = BUILD_COUNT  # else a start may find its trees deleted
-    host.node.runner.task(Checkpoints).journal_max = 1 << 30
-    host.node.runner.task(Scrub).slot_ns = 1 << 60
+    host.node.runner.component(Checkpoints).journal_max = 1 << 30
+    host.node.runner.component(Scrub).slot_ns = 1 << 60
     cluster.wait(2)
     return host, other
 
 
 def _checkpoint(cluster: ScenarioCluster, host: Host, *, ticks: int = 10) -> None:
     """Have a node begin a checkpoint of one tree per tick, and let some ticks pass."""
-    task = host.node.runner.task(Checkpoints)
+    task = host.node.runner.component(Checkpoints)
     task.journal_max, task.trees_per_tick = 0, 1
     cluster.wait(0.04)
     task.journal_max = 1 << 30

@@ -103,14 +103,14 @@ def renewal_before_the_fence(cluster: ScenarioCluster) -> None:
     (leader, second, last), state = cluster.holders(KEY), _plant(cluster)
     leader.slow = 400  # the replicas verify a while before the leader begins its fence
     for host in cluster.hosts:
-        host.node.runner.task(AntiEntropy)._next_ns = NEVER_NS
+        host.node.runner.component(AntiEntropy)._next_ns = NEVER_NS
     cluster.wait(2.15)
     _accept(cluster, last, state, b"renewed")
     cluster.wait(2)
     cluster.part([last])
     shown = _read(cluster, second)
     for host in cluster.hosts:
-        host.node.runner.task(AntiEntropy)._next_ns = 0
+        host.node.runner.component(AntiEntropy)._next_ns = 0
     cluster.heal()
     cluster.expect(_read(cluster, last) == shown, "what has expired stays expired")
 
@@ -149,9 +149,9 @@ def leader_of_expiry_loses_its_clock(cluster: ScenarioCluster) -> None:
     """The leader's clock ceases to be verified while a page waits. It must not judge expiry by that clock."""
     leader, *others = cluster.holders(KEY)
     _plant(cluster)
-    cluster.as_soon_as(lambda: len(leader.node.runner.task(AtomicExpiry).queue.ready), "the page waits")
+    cluster.as_soon_as(lambda: len(leader.node.runner.component(AtomicExpiry).queue.ready), "the page waits")
     leader.node.cluster.clock.verified = False
-    leader.node.runner.task(AtomicExpiry).tick(leader.node.runner.now_ns)
+    leader.node.runner.component(AtomicExpiry).tick(leader.node.runner.now_ns)
     leader.running.pump()
     cluster.wait(0.015)
     cluster.expect(all(map(holds_value, map(_record, others))), "the leader proposes nothing")

@@ -74,7 +74,7 @@ class FeedCluster(ScenarioCluster):
     def trim(self, *hosts: Host) -> None:
         """Let all entries in the logs of these nodes pass their retention."""
         for host in hosts:
-            log = host.node.runner.task(FeedPolls).log
+            log = host.node.runner.component(FeedPolls).log
             assert log is not None
             log.trim(2**63)
 
@@ -145,7 +145,7 @@ def write_back_after_gc(cluster: FeedCluster) -> None:
     fields = [replica.epoch, [[cluster.stored(KEY), record.encode()]]]
     cluster.put(one, KEY, None, seen)
     cluster.until(lambda: not any(host.disk.object_keys() for host in cluster.hosts), "the tombstone is collected")
-    one.node.runner.task(FeedReads).ask(one.node.cluster.peers[two.id], Op.CONFIRM, fields, lambda *_: None)
+    one.node.runner.component(FeedReads).ask(one.node.cluster.peers[two.id], Op.CONFIRM, fields, lambda *_: None)
     cluster.wait(1)
 
 
@@ -359,7 +359,7 @@ def _scan(cluster: FeedCluster, host: Host) -> dict[bytes, list[bytes]] | None:
 
 def _interrupted(cluster: FeedCluster, host: Host, partitions: range, meanwhile: Callable[[], object]) -> list[Any]:
     """Ask for a page of each partition, and pause them between two reads of the store. Return the responses."""
-    task, paused, answers = host.node.runner.task(PageReads), list[Callable[[None], None]](), list[Any]()
+    task, paused, answers = host.node.runner.component(PageReads), list[Callable[[None], None]](), list[Any]()
 
     def pausing(*given: Any) -> Generator[Any, Any, bool]:
         steps = PageReads.read(task, *given)

@@ -38,9 +38,9 @@ def _hold(cluster: ScenarioCluster, *, held: bool = True) -> None:
     """Stop repair, transfers and fences on all nodes, or let them continue."""
     for host in cluster.sim.running:
         runner = host.node.runner
-        runner.task(Barriers)._is_leading = held
+        runner.component(Barriers)._is_leading = held
         for kind in (AntiEntropy, HintedHandoff, CorruptionRepair, Drop, TransferReceiver):
-            vars(runner.task(kind))["_next_ns"] = NEVER_NS if held else 0
+            vars(runner.component(kind))["_next_ns"] = NEVER_NS if held else 0
 
 
 class _Deletion:
@@ -64,12 +64,12 @@ class _Deletion:
 
     def await_verification(self) -> None:
         """Wait until the tombstone needs only a fence."""
-        collection = self.leader.node.runner.task(PageCollection)
+        collection = self.leader.node.runner.component(PageCollection)
         self.stage.as_soon_as(lambda: any(self.key in page.keys for page in collection._verified), "it is verified")
 
     def fence(self, epoch: int | None = None) -> None:
         """Let the leader begin one fence, and wait for what follows from it."""
-        self.leader.node.runner.task(Barriers).begin(self.leader.node.coordinator.time if epoch is None else epoch)
+        self.leader.node.runner.component(Barriers).begin(self.leader.node.coordinator.time if epoch is None else epoch)
         self.stage.wait(0.15)
         _hold(self.stage)
 
@@ -135,7 +135,7 @@ def verified_after_the_fence(cluster: ScenarioCluster) -> None:
     deletion, [other] = _Deletion(cluster, stale=True), cluster.others(KEY)
     cluster.wait(1.8)
     other.slow = 100  # so that its result can be held back
-    other.node.runner.task(Barriers).begin(epoch := other.node.coordinator.time)
+    other.node.runner.component(Barriers).begin(epoch := other.node.coordinator.time)
     cluster.as_soon_as(lambda: all(_replica(host).epoch == epoch for host in cluster.hosts), "all enter the fence")
     cluster.sim.network.clog(*(held := cluster.sim.network.between(other.name, deletion.leader.name)))
     arrive = deletion.delayed_frame(deletion.last)
@@ -151,7 +151,7 @@ def verified_after_the_fence(cluster: ScenarioCluster) -> None:
 def healed_before_the_fence(cluster: ScenarioCluster) -> None:
     """A verified tombstone becomes corrupt, and an older copy replaces it."""
     deletion = _verified(cluster)
-    repair = deletion.last.node.runner.task(CorruptionRepair)
+    repair = deletion.last.node.runner.component(CorruptionRepair)
     deletion.last.disk.corrupt_record(deletion.key)
     repair._lost.add(deletion.key)
     repair.offer(deletion.key, deletion.old)
@@ -226,7 +226,7 @@ def target_that_seems_nearly_full(cluster: ScenarioCluster) -> None:
     _replica(taker).merge(cluster.stored(key), record_of(owner.disk.present(cluster.stored(key)) or b""))
     cluster.put(owner, key, None, seen, w=3)
     for host in cluster.hosts:
-        host.node.runner.task(Barriers)._is_leading = False
+        host.node.runner.component(Barriers)._is_leading = False
     cluster.wait(20)
     cluster.expect(cluster.stores(owner, key), "the tombstone outlasts the old value")
     _hold(cluster, held=False)
@@ -336,7 +336,7 @@ def written_before_the_reap(cluster: ScenarioCluster) -> None:
 def repair_during_a_reap(cluster: ScenarioCluster) -> None:
     """One replica cannot reap yet, and repair sends its tombstone to one that has. It must not spread again."""
     deletion = _verified(cluster)
-    deletion.leader.node.runner.task(Barriers).begin(epoch := deletion.leader.node.coordinator.time)
+    deletion.leader.node.runner.component(Barriers).begin(epoch := deletion.leader.node.coordinator.time)
     cluster.as_soon_as(lambda: _replica(deletion.last).epoch == epoch, "the replica enters the fence")
     cluster.fill_disks(deletion.last)
     cluster.wait(2)
@@ -381,7 +381,7 @@ def deleted_again_before_its_round(cluster: ScenarioCluster) -> None:
     """A record changes while it waits for a round. The new tombstone must rest for its own minute."""
     _hold(cluster)
     deletion = _Deletion(cluster, age_s=70)
-    deletion.leader.node.runner.task(KeyCollection).add(deletion.key, deletion.tombstone.digest())
+    deletion.leader.node.runner.component(KeyCollection).add(deletion.key, deletion.tombstone.digest())
     again = deletion.successor(deletion.tombstone, None, deletion.leader.node.coordinator.time)
     for host in deletion.replicas:
         _replica(host).merge(deletion.key, again)

@@ -71,7 +71,7 @@ def future_rank_outlasts_its_value(cluster: ScenarioCluster) -> None:
         cluster.expect(
             cluster.stores(host, KEY) and not _has_old_value(cluster, host), f"{host.name} keeps only the rank"
         )
-        cluster.expect(host.node.runner.task(Backlog).total == 0, f"{host.name} reports no overdue garbage")
+        cluster.expect(host.node.runner.component(Backlog).total == 0, f"{host.name} reports no overdue garbage")
     for host in cluster.hosts:
         host.set_clock(11 * YEAR_MS)
     cluster.until(lambda: not any(cluster.stores(host, KEY) for host in cluster.hosts), "the marker is gone")

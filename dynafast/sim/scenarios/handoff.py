@@ -63,7 +63,7 @@ def hint_arrives_while_its_partition_is_dropped(cluster: ScenarioCluster) -> Non
     """A node is about to drop a partition that it has given away, and takes a write to it as a fallback meanwhile."""
     for partition in range(cluster.sim.options.partitions):  # dropping an empty one deletes nothing
         cluster.put(cluster.hosts[0], cluster.key_in(partition), b"old", w=3)
-    drops = {host: host.node.runner.task(Drop) for host in cluster.hosts}
+    drops = {host: host.node.runner.component(Drop) for host in cluster.hosts}
     for drop in drops.values():
         drop._next_ns = NEVER_NS
     cluster.operate(cluster.hosts[0], Op.WEIGHT, cluster.hosts[0].name, 4)
@@ -88,7 +88,7 @@ def hint_arrives_while_its_partition_is_dropped(cluster: ScenarioCluster) -> Non
 def write_at_a_node_that_gave_its_seat(cluster: ScenarioCluster) -> None:
     """A node gives a seat away, and is cut off with a replica that has not heard of that. They are no quorum."""
     taker = cluster.hosts[0]
-    take = taker.node.runner.task(TransferReceiver)
+    take = taker.node.runner.component(TransferReceiver)
     take._next_ns = NEVER_NS
     key, giver, (writer, _) = _gain_a_partition(cluster, taker)
     take._next_ns = 0
@@ -108,7 +108,7 @@ def record_corrupted_while_its_seat_moves(cluster: ScenarioCluster) -> None:
     for partition in range(cluster.sim.options.partitions):
         cluster.put(cluster.hosts[0], cluster.key_in(partition), b"value", w=3)
     taker = cluster.hosts[0]
-    take = taker.node.runner.task(TransferReceiver)
+    take = taker.node.runner.component(TransferReceiver)
     take._next_ns = NEVER_NS
     key, giver, _ = _gain_a_partition(cluster, taker)
     take._next_ns = 0
@@ -171,7 +171,7 @@ def page_merged_over_a_corrupt_record(cluster: ScenarioCluster) -> None:
 def page_merged_after_garbage_collection(cluster: ScenarioCluster) -> None:
     """Keys are deleted and their tombstones collected while their values wait in a page."""
     joiner, seen = _hold_pages(cluster)
-    steps = joiner.node.runner.task(PageSteps)
+    steps = joiner.node.runner.component(PageSteps)
     vars(steps)["_schedule"] = lambda: cluster.world.after(MS, steps._run_first)  # GC alone is not starved
     for key, shown in seen.items():
         cluster.put(cluster.holders(key)[0], key, None, shown, w=3)
@@ -190,7 +190,9 @@ def crashes_inside_streams(cluster: ScenarioCluster) -> None:
     for turn in range(4):
         count = len(joiner.disk.object_keys()) + 10
         cluster.as_soon_as(lambda count=count: joiner.up and len(joiner.disk.object_keys()) >= count, "records arrive")
-        cluster.expect(joiner.node.runner.task(TransferReceiver).metrics()["moving"], "the crash comes inside a stream")
+        cluster.expect(
+            joiner.node.runner.component(TransferReceiver).metrics()["moving"], "the crash comes inside a stream"
+        )
         victim = cluster.hosts[turn] if turn % 2 else joiner
         victim.lose_power()
         cluster.world.after(SECOND, victim.start)

@@ -24,7 +24,7 @@ def scan_while_a_second_node_joins(cluster: ScenarioCluster) -> None:
 def scan_without_the_seat_of_a_leaving_node(cluster: ScenarioCluster) -> None:
     """One node leaves and one is removed, so two hosts will remain. The leaving one still has a seat and a write."""
     (leaver, one, two), [dead] = cluster.holders(KEY), cluster.others(KEY)
-    takes = [host.node.runner.task(TransferReceiver) for host in cluster.hosts]
+    takes = [host.node.runner.component(TransferReceiver) for host in cluster.hosts]
     for take in takes:
         take._next_ns = NEVER_NS
     cluster.leave(leaver, at=one)

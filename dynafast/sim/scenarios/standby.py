@@ -290,7 +290,7 @@ def read_spans_promotion(pair: Pair) -> None:
         pair.until(lambda: len(reads) > 1, "the reads arrive")
         process.kill()
     reads[0]()
-    with patch.object(reads[1].args[0].runner.task(Standby), "_merge"):
+    with patch.object(reads[1].args[0].runner.component(Standby), "_merge"):
         pair.promote()
         pair.write(pair.target, b"new", w=3)
         reads[1]()
@@ -338,7 +338,7 @@ def promotion_without_majority(pair: Pair) -> None:
     pair.mirror()
     one, *others = pair.at(pair.target).hosts
     pair.part([one], others)
-    role = one.node.runner.task(Standby).role._replace(phase=2)
+    role = one.node.runner.component(Standby).role._replace(phase=2)
     pair.expect(told(pair.ask(one, Op.STANDBY, "majority", role._asdict())) != "ok", "a minority does not accept")
 
 
@@ -407,7 +407,7 @@ def generations_tie(pair: Pair) -> None:
     process = MirrorProcess(pair.source, pair.target)
     pair.wait(1)
     odd, lost, _ = pair.target.hosts
-    standby = odd.node.runner.task(Standby)
+    standby = odd.node.runner.component(Standby)
     standby.role = standby.role._replace(nonce=b"other")
     lost.kill()
     pair.wait(3)
@@ -486,7 +486,7 @@ def slow_link(pair: Pair) -> None:
     pair.source.network.distance_ns = lambda *places: 750 * MS * ("clients" in places)
     pair.mirror()
     MirrorProcess(pair.source, pair.target)
-    standby = pair.target.hosts[0].node.runner.task(Standby)
+    standby = pair.target.hosts[0].node.runner.component(Standby)
     for number in range(3):
         pair.write(pair.source, b"%d" % number)
         written = pair.source.time

@@ -52,7 +52,7 @@ class _Overload:
         while process.alive and not all(task.done for task in self._tasks[1:]):
             yield Sleep(LOOK_NS)
             for host in self._sim.running:
-                if fault := host.node.runner.task(HealthMonitor).fault:
+                if fault := host.node.runner.component(HealthMonitor).fault:
                     self._failed("healthy-serves", f"{host.name} has stepped down: {fault.value}")
         process.charge(0)
 

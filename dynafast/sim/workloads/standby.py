@@ -131,7 +131,7 @@ def _await_primary(site: Simulation) -> None:
     """Wait until all nodes know of a promotion. The command ends once a majority does."""
 
     def unrest() -> str | None:
-        late = [host.name for host in site.running if host.node.runner.task(Standby).role.phase != Phase.PRIMARY]
+        late = [host.name for host in site.running if host.node.runner.component(Standby).role.phase != Phase.PRIMARY]
         return f"the promotion has not reached {late}" if late else None
 
     site.wait(unrest, invariant="promotion-works", every_ns=10 * MS)

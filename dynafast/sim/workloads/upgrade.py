@@ -28,7 +28,7 @@ class Upgrader:
         if self._sim.format < NEW_FORMAT:
             return f"the switch of the format has not succeeded: {self._error}"
         for host in self._sim.running:
-            if (enabled := host.node.runner.task(FormatSwitch).stage.enabled) < NEW_FORMAT:
+            if (enabled := host.node.runner.component(FormatSwitch).stage.enabled) < NEW_FORMAT:
                 return f"{host.name} still writes format {enabled}"
         return None
 

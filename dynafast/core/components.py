@@ -1,4 +1,4 @@
-"""The background tasks of a node, in the order in which they get their ticks. Add new tasks to `TASKS`."""
+"""The components of a node, in the order in which they are made and get their ticks. Add new ones to `COMPONENTS`."""
 
 from dynafast.core.admin.check import Checks
 from dynafast.core.admin.compaction import Compaction
@@ -6,7 +6,7 @@ from dynafast.core.admin.plan import Planner
 from dynafast.core.admin.status import StatusReports
 from dynafast.core.admin.top import Top
 from dynafast.core.admin.usage import Usage
-from dynafast.core.background.runner import BackgroundTask
+from dynafast.core.background.runner import Component
 from dynafast.core.connections.closures import Closures
 from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.page_reads import PageReads
@@ -55,7 +55,7 @@ from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.core.transfer.sender import TransferSender
 from dynafast.core.transfer.stream import StreamServer
 
-TASKS: tuple[type[BackgroundTask], ...] = (
+COMPONENTS: tuple[type[Component], ...] = (
     Incarnations,
     Timekeeper,
     TreeBuilding,
