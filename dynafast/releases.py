@@ -1,7 +1,7 @@
 """What each earlier release knows. The commits that count as released are listed too.
 
 Code that must work beside one of them never asks for a version. It asks `ClusterState.knows` whether a peer has an
-operation, or the `FormatStage` of the format switch whether all members have a format. This table says which releases need
+operation, or the `FormatStage` whether all members have a format. This table says which releases need
 such a branch, and what a peer has if its HELLO lists no operations.
 """
 

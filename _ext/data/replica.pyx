@@ -348,7 +348,9 @@ cdef class Replica(Records):
     def cleared(self, Py_ssize_t partition):
         """Finish a clearance once it is written: unreadable records without hints are gone; the tree is built anew."""
         self.check_partition(partition)
-        self.corrupt_keys = {key for key in self.corrupt_keys if self.partition_of(key) != partition or self.hints.pointers(key)}
+        self.corrupt_keys = {
+            key for key in self.corrupt_keys if self.partition_of(key) != partition or self.hints.pointers(key)
+        }
         self.corrupt_partitions.discard(partition)
         self.trees.rebuild(partition)
 

@@ -483,7 +483,8 @@ cdef class Trees:
             self.scrub_cursor = page[len(page) - 1][0] + b"\0"
             return False
         self.scrubbed = -1
-        corrupt = {self._leaf_of(key) for key in self.records.corrupt_keys if start <= key < end}  # `exclude` sums these
+        # `exclude` sums these.
+        corrupt = {self._leaf_of(key) for key in self.records.corrupt_keys if start <= key < end}
         sums = self.scrub_tree.nodes + self.scrub_tree.inner
         self._correct(partition, [(leaf, sums[leaf]) for leaf in range(LEAVES) if leaf not in corrupt])
         return True

@@ -25,7 +25,9 @@ cdef class Shape:
     cdef list required
     cdef Shape inner
 
-    def __init__(self, dict model, tuple types, pattern, dict members or None, Shape inner or None, further, wrong_type):
+    def __init__(
+        self, dict model, tuple types, pattern, dict members or None, Shape inner or None, further, wrong_type
+    ):
         self.kind, self.required = model["type"], model.get("required", [])
         self.low, self.high, self.enum = model.get("min"), model.get("max"), model.get("enum")
         self.types, self.pattern, self.members, self.inner, self.further = types, pattern, members, inner, further

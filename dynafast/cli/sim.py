@@ -165,7 +165,7 @@ def sim(
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
     if hunts or scenario == "all":
-        chosen = [name for name, one in scenarios().items() if not workloads or one.stage.workload in workloads]
+        chosen = [name for name, one in scenarios().items() if not workloads or one.cluster_type.workload in workloads]
         if hunts:
             ctx.exit(_hunt(sorted(broken) or [name for name, bug in bugs().items() if bug.scenario in chosen]))
         ctx.exit(_play(chosen, broken, html))
@@ -177,12 +177,12 @@ def sim(
         ctx.exit(_many(run, seeds, faults, broken, failures, rules=rules, jobs=jobs))
     with contextlib.ExitStack() as stack:
         file = None if trace is None else stack.enter_context(trace.open("w", encoding="utf-8"))
-        film = None if html is None else Recorder(file)
-        result = run(seed, file=file, film=film)
+        recorder = None if html is None else Recorder(file)
+        result = run(seed, file=file, recorder=recorder)
     if rules is not None:
         coverage.save(rules, Counter(result.reached))
     command = replay(result, faults=faults, bugs=broken)
-    _show(film, html, f"Seed {seed}", broken, result.violation, command)
+    _show(recorder, html, f"Seed {seed}", broken, result.violation, command)
     _tell(result, command, json=as_json)
     ctx.exit(Exit.DONE if result.violation is None else FAILED)
 
@@ -202,7 +202,7 @@ def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any
 
 
 def _show(
-    film: Recorder | None,
+    recorder: Recorder | None,
     html: Path | None,
     title: str,
     broken: Iterable[str],
@@ -210,10 +210,10 @@ def _show(
     command: str,
 ) -> None:
     """Write the page that plays a run, if one is wanted."""
-    if film is not None and html is not None:
+    if recorder is not None and html is not None:
         without = ", ".join(sorted(broken))
         html.write_text(
-            player(film.cut(title + (f", injected bug: {without}" if without else ""), violation, command)), "utf-8"
+            player(recorder.cut(title + (f", injected bug: {without}" if without else ""), violation, command)), "utf-8"
         )
 
 
@@ -288,11 +288,11 @@ def _play(names: Sequence[str], broken: frozenset[str], html: Path | None) -> in
     """Play scenarios and print a line for each. Return the exit status."""
     failed = 0
     for name in names:
-        if html is not None and scenarios()[name].stage.workload == "dynamodb":
+        if html is not None and scenarios()[name].cluster_type.workload == "dynamodb":
             raise click.UsageError(f"--html shows a cluster, and the scenario {name} runs without one")
-        film = None if html is None else Recorder()
-        violation, digest = play(name, bugs=broken, film=film)
-        _show(film, html, f"Scenario {name}", broken, violation, f"dynafast sim --scenario {name}")
+        recorder = None if html is None else Recorder()
+        violation, digest = play(name, bugs=broken, recorder=recorder)
+        _show(recorder, html, f"Scenario {name}", broken, violation, f"dynafast sim --scenario {name}")
         if violation is None:
             click.echo(f"sim: ok scenario={name} digest={digest}")
         else:

@@ -1,4 +1,4 @@
-"""``dynafast worker``: runs one worker of ``serve`` or ``dynamodb``. Only a supervisor (`dynafast.net.supervisor`) starts it.
+"""``dynafast worker``: runs one worker of ``serve`` or ``dynamodb``. Only a supervisor starts it.
 
 The worker reads its settings as one line from stdin. Each further line lists the warnings that a node is to show. The
 supervisor keeps that pipe open as long as it lives. When the pipe closes, the supervisor has ended, in whatever way,

@@ -6,7 +6,7 @@ from functools import partial
 import trio
 
 from dynafast.address import Address
-from dynafast.net.credentials import Credentials
+from dynafast.net.credentials import ReloadableCredentials
 from dynafast.net.names import Names
 from dynafast.security.tls import Tls, shake_hands
 
@@ -14,7 +14,7 @@ RECEIVE_SIZE = 64 * 1024
 
 
 async def connect(
-    address: Address, keys: Credentials | None, names: Names, silence_s: float
+    address: Address, keys: ReloadableCredentials | None, names: Names, silence_s: float
 ) -> tuple[trio.SocketStream, Tls | None]:
     """Return an open connection to a node, and its TLS; None: it is plain.
 

@@ -1,8 +1,8 @@
 """Finds all scenarios and injected bugs, plays the former and injects the latter.
 
 A *scenario* is a public function in a module whose name contains ``scenarios``. Its one argument is annotated with
-the class that plays it, such as `ScenarioCluster`. The *bugs* are in the ``BUGS`` tables of the modules whose name contains
-``bugs``. Both are loaded on first use, and those of the gateway only if the extra ``dynamodb`` is installed.
+the class that plays it, such as `ScenarioCluster`. The *bugs* are in the ``BUGS`` tables of the modules whose name
+contains ``bugs``. Both are loaded on first use, and those of the gateway only with the extra ``dynamodb``.
 """
 
 import pkgutil

@@ -37,7 +37,7 @@ def test_packed_pages_have_the_states_of_the_feed(knows_page):
     client.call(lambda call: call.delete_many([b"key-1"], {}))
     client.call(lambda call: call.change(b"lock", "set", b"holder", {"fence": 7}, timeout=None))
     for host in () if knows_page else stage.hosts:
-        del host.node.runner._answers[Op.PAGE]
+        del host.node.runner._handlers[Op.PAGE]
     changes = [change for page in pages_of(client, "page") for change in page.changes]
     assert len(changes) == 12
     assert rows_of(pages_of(client, "packed_page")) == StatePage.of(changes).rows()
@@ -49,7 +49,7 @@ def test_without_page_no_key_is_lost_although_a_listing_takes_several_reads():
     client, keys = Program(stage.sim, "client"), [b"key-%d" % number for number in range(1200)]
     client.call(lambda call: call.apply_pages([StatePage.of_rows((key, 0, 0, 0, [(1, b"", 0)]) for key in keys)]))
     for host in stage.hosts:
-        del host.node.runner._answers[Op.PAGE]
+        del host.node.runner._handlers[Op.PAGE]
     assert [row[0] for row in rows_of(pages_of(client, "packed_page"))] == sorted(keys, key=stage.stored)
 
 

@@ -59,7 +59,7 @@ def test_trace_is_what_the_digest_is_of(tmp_path: Path) -> None:
 
 
 def test_a_failure_names_seed_invariant_history_and_replay(monkeypatch: pytest.MonkeyPatch) -> None:
-    def corrupt_partitions(sim: run.Simulation) -> None:
+    def broken(sim: run.Simulation) -> None:
         history: KeyHistory = max(sim.histories, key=lambda history: len(history.lines))
         raise ViolationError("no-write-lost", "acknowledged {w0} gone", history)
 

@@ -47,7 +47,7 @@ class LineWriter:
         self._text, self._cluster, self._marked = text, cluster, marked
         self._held: dict[str, Any] | None = None  # the latest line, which may be the last
 
-    def write(self, page: Iterable[archive.TextRow]) -> None:
+    def write(self, page: Iterable[archive.Row]) -> None:
         """Write one page of a scan."""
         for row in page:
             fields = _fields_of(row, self._cluster)
@@ -83,7 +83,7 @@ class Marks:
         self.has_gaps |= HAS_GAPS in fields
 
 
-def _fields_of(row: archive.TextRow, cluster: str) -> dict[str, Any]:
+def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
     if (names := split_item(key := row.key)) is None:
         fields = named("key", key)
     else:
@@ -93,7 +93,7 @@ def _fields_of(row: archive.TextRow, cluster: str) -> dict[str, Any]:
     return fields | value_fields(row) | ({"fence": row.fence} if row.fence else {}) | {"cluster": cluster}
 
 
-def value_fields(found: GetResult | archive.TextRow) -> dict[str, Any]:
+def value_fields(found: GetResult | archive.Row) -> dict[str, Any]:
     """Return the fields for the value of a key, or for its several values."""
     values = []
     for version in found.versions:

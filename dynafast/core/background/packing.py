@@ -48,7 +48,7 @@ def pack(replica: Replica, keys: Sequence[bytes], skips: Callable[[bytes, Record
         try:
             record = replica.read(key)
         except CorruptRecordError:
-            damaged.append(key)
+            corrupt_keys.append(key)
             continue
         if record is None:
             absent.append(key)
@@ -57,4 +57,4 @@ def pack(replica: Replica, keys: Sequence[bytes], skips: Callable[[bytes, Record
             size += len(items[-1][1])
             if len(items) >= MESSAGE_RECORDS_MAX or size >= MESSAGE_BYTES_MAX:
                 break
-    return Packed(number, items, absent, damaged, keys[taken:])
+    return Packed(number, items, absent, corrupt_keys, keys[taken:])

@@ -49,7 +49,7 @@ def key_returns_at_one_replica(pair: Pair) -> None:
         yield from ()
         host = pair.source.hosts[0]
         pair.plant(host, KEY, pair.source.time)
-        answers = host.node.runner._answers
+        answers = host.node.runner._handlers
         answers[Op.FEED] = partial(pair.world.after, SECOND, answers[Op.FEED])
 
     _recopy(pair, write)

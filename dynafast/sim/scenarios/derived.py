@@ -1,6 +1,7 @@
 """Scenarios about a node's derived data: Merkle trees with their large leaves, the expiry index and the digest cache.
 
-Every start checks these against the records (`dynafast.sim.checks.derived`), and `ScenarioCluster.finish` starts what is down.
+Every start checks these against the records (`dynafast.sim.checks.derived`). `ScenarioCluster.finish` starts
+what is down.
 """
 
 from itertools import count, islice, pairwise, product

@@ -409,7 +409,7 @@ def page_with_a_write_quorum_of_one(cluster: FeedCluster) -> None:
     leader, other, slow = cluster.holders(KEY)
     leader.disk.full = other.disk.full = True
     cluster.put(slow, KEY, b"value")
-    answers = slow.node.runner._answers
+    answers = slow.node.runner._handlers
     answers[Op.CONFIRM] = partial(cluster.world.after, 100 * MS, answers[Op.CONFIRM])
     cluster.expect(_scan(cluster, leader) in (None, {KEY: [b"value"]}), "no page lacks the write")
     leader.disk.full = other.disk.full = False

@@ -371,7 +371,7 @@ def tombstone_goes_in_time(cluster: ScenarioCluster) -> None:
 def tombstone_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
     """One member knows no fences, so a round collects the tombstone."""
     deletion = _Deletion(cluster)
-    del deletion.last.node.runner._answers[Op.GC_FENCE]
+    del deletion.last.node.runner._handlers[Op.GC_FENCE]
     deletion.leader.node.cluster.peer_ops[deletion.last.id] -= {Op.GC_FENCE}
     cluster.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
 

@@ -184,5 +184,5 @@ def restore_over_a_future_rank(cluster: ScenarioCluster) -> None:
 def restore_over_a_future_rank_without_pages(cluster: ScenarioCluster) -> None:
     """The scenario ``restore-over-a-future-rank``, with a cluster that knows only APPLY."""
     for host in cluster.hosts:
-        del host.node.runner._answers[Op.APPLY_PAGE]
+        del host.node.runner._handlers[Op.APPLY_PAGE]
     restore_over_a_future_rank(cluster)

@@ -103,7 +103,7 @@ class Pair(FeedCluster):
     def without_pages(self) -> "Pair":
         """Let the nodes of the target refuse APPLY_PAGE, as an earlier release does."""
         for host in self.target.hosts:
-            del host.node.runner._answers[Op.APPLY_PAGE]
+            del host.node.runner._handlers[Op.APPLY_PAGE]
         return self
 
     def write_beside_a_stale_replica(self) -> None:
@@ -112,7 +112,7 @@ class Pair(FeedCluster):
         stale.disk.full = True
         self.expect(told(self.atomic(self.source, b"paid")) == "ok", "a majority acknowledges the write")
         for host in others:
-            answers = host.node.runner._answers
+            answers = host.node.runner._handlers
             answers[Op.FEED] = partial(self.world.after, 4 * SECOND, answers[Op.FEED])
 
     def open_gap(self) -> None:
@@ -508,7 +508,7 @@ def slow_value(pair: Pair) -> None:
 
     for host in pair.source.hosts:
         runner = host.node.runner
-        runner._answers[Op.PAGE] = partial(slowly, runner._answers[Op.PAGE])
+        runner._handlers[Op.PAGE] = partial(slowly, runner._handlers[Op.PAGE])
     process = MirrorProcess(pair.source, pair.target)
     pair.until(lambda: "the full copy is complete" in process.said, "the copy ends", 90 * SECOND)
     pair.compare()

@@ -165,7 +165,7 @@ def _restore_in_rows(operator: Operator, target: Simulation) -> None:
     with (backups := Backups(operator.repository)).reading():
         number = backups.last
     for host in target.hosts:
-        del host.node.runner._answers[Op.APPLY_PAGE]
+        del host.node.runner._handlers[Op.APPLY_PAGE]
     operator.restore(target, to=number, exact=True, overwrite=True)
     operator.check(target, number)
 
