@@ -1,4 +1,7 @@
-"""The components of a node, in the order in which they are made and get their ticks. Add new ones to `COMPONENTS`."""
+"""The components of a node. Add new ones to `COMPONENTS`.
+
+They are created in this order, and the background tasks among them get their ticks in this order.
+"""
 
 from dynafast.core.admin.check import Checks
 from dynafast.core.admin.compaction import Compaction

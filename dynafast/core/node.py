@@ -10,13 +10,14 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
    until nothing is ``unsent``. Call ``drop`` when the transport ends.
 3. Call `tick` at least every 50 ms, or every 300 ms while the node is idle (see `dynafast.shell.sleeping`).
 4. When `sync_wanted` is true, sync the store in a thread, then call `synced` with the number that the sync returned.
-   A failed sync counts as a crash: stop the process, and send none of the answers that wait for the flush.
+   A failed sync counts as a crash: stop the process, and send none of the responses that wait for the sync.
 5. When `reads_wanted` is true, take keys with `take_reads`, call the store's ``get_many`` with them, in a thread if the
    disk could take long. Then call `read` with the result. Every key that was taken needs a result. Several of these
-   reads may be under way at once, and they may end in any order.
-6. When `has_work` is true, call `run_slice` after `GAP_MS`. Do not only handle other events meanwhile, but sleep if
-   there are none: Linux often queues a process that this one has woken behind it, although another core is idle.
-   But if the last `run_slice` returned True, only handle the events that have arrived.
+   reads may be in flight at once, and they may finish in any order.
+6. When `has_work` is true, call `run_slice` after `GAP_MS`. Meanwhile, handle other events, and sleep if there are
+   none. The sleep matters: when this process wakes another one, Linux often queues that one behind it, although another
+   core is idle. If the last `run_slice` returned True, skip the gap, and only handle the events that have already
+   arrived.
 7. Take long computations from `computations`. Call ``run`` of each in a thread, one at a time, then ``done`` with its
    result.
 8. When `requests_wait` is true, handle the events that have arrived, and then call `next_round`. A shell that calls it
@@ -72,30 +73,31 @@ class Node:
         identity: the id of this node, and the facts of its cluster.
         own: the member entry that this start of the node begins with.
         store: where the node keeps its data.
-        group: whether writes are acknowledged after a flush; else at once.
+        group: whether writes are acknowledged only after a sync. If not, they are acknowledged at once.
         random64: returns random integers in 0..2**64-1.
         trace: receives events.
-        settings: the settings that ``status --config`` and redis clients are shown.
+        settings: the settings that ``status --config`` and Redis clients are shown.
         build_count: how many records background work reads in one piece.
         piece_keys: how many keys a piece of a large Merkle leaf has on average.
         scan_partitions: how many partitions one page of a scan looks into.
         stopwatch: times background work and the load, for `Admission`; None: work takes no time.
         starved_ns: see `Admission`. By default the node has a core whenever it wants one.
         background_limit: the largest share of the event loop's time that background work gets, in percent.
-        rest_ms: how old tombstones are before they are collected: as old as a put may be that a client still repeats.
+        rest_ms: how old a tombstone must be before GC collects it. This is how long a client may keep retrying a put.
         placing: `place`, or a version of it that remembers results.
         cache_bytes: how many bytes of records are kept in memory.
-        digest_bytes: how many of those the digest cache may take. secret: a random number that keys its hash.
-        script_runner: runs the scripts of redis clients; None: the node refuses them.
+        digest_bytes: how many of those the digest cache may take.
+        secret: a random number that keys the hash of the digest cache.
+        script_runner: runs the scripts of Redis clients; None: the node refuses them.
         keys: checks tokens and certificates; None: every caller has all rights.
-        seeds: addresses at which to look for members while no member answers at its own address.
+        seeds: addresses at which to look for members while no member responds at its own address.
         redis_hosts: see `HealthMonitor.redis_hosts`.
         feed: the limits of the change feed's log; None: the node keeps none.
 
     Attributes:
         cluster: who is a member, and who serves what.
         coordinator: the request path.
-        runner: the background tasks.
+        runner: owns the components, and passes events to them.
         awaits_redis_clients: whether the node is stopping, but still serves until its Redis connections are drained.
     """
 
@@ -207,7 +209,7 @@ class Node:
 
     @property
     def sync_wanted(self) -> bool:
-        """Whether an answer or a background task waits for a flush."""
+        """Whether a response or a component waits for a sync."""
         return self.coordinator.sync_wanted
 
     @property
@@ -217,22 +219,25 @@ class Node:
 
     @property
     def busy(self) -> int:
-        """How many requests are under way, those included that tell other nodes that this node stops."""
+        """How many requests are in flight, including those that tell other nodes that this node is stopping."""
         return self.coordinator.busy + self._incarnations.telling
 
     @property
     def callers(self) -> int:
-        """How many connections are open that clients and peers have opened."""
+        """How many incoming connections from clients and peers are open."""
         return len(self._links.callers)
 
     @property
     def serves(self) -> bool:
-        """Whether this node takes requests: it has its seats, and has heard, or waited for, what others know of it."""
+        """Whether this node takes requests.
+
+        It does once it has its seats, and has either heard what other nodes know of it or waited long enough for that.
+        """
         return self.cluster.own.status is Status.UP and not self.coordinator.starting
 
     @property
     def rival(self) -> str:
-        """The address of the other start of this node that has ended this one; empty if none has."""
+        """The address of another process with this node's identity, if that made this one stop; otherwise empty."""
         return self._incarnations.rival
 
     @property
@@ -242,7 +247,7 @@ class Node:
 
     @property
     def unsynced_bytes(self) -> int:
-        """How many bytes were written since the last flush."""
+        """How many bytes were written since the last sync."""
         return self.cluster.store.unsynced_bytes
 
     def at(self, now_ns: int, wall_ms: int) -> None:
@@ -268,7 +273,7 @@ class Node:
         self.coordinator.synced(sequence)
 
     def take_reads(self) -> list[bytes]:
-        """Return the object keys to read from the disk, at most `READ_MAX`, the one that waits longest first."""
+        """Return the object keys to read from the disk, at most `READ_MAX`, starting with the longest wait."""
         return self.coordinator.take_reads(READ_MAX)
 
     def read(self, keys: Sequence[bytes], found: Sequence[bytes | StoreError | None]) -> None:
@@ -301,7 +306,7 @@ class Node:
     def accept(self, *, crowded: bool = False) -> Connection:
         """Return the core's end of a connection that a client or a peer has opened.
 
-        *crowded*: there is no room for another client. But the caller may be a peer, without which nothing would work.
+        *crowded*: the node is at its connection limit. It still accepts a peer, since it cannot work without its peers.
         """
         connection = Connection(self.coordinator, self)
         self._links.callers[connection] = None
@@ -312,7 +317,7 @@ class Node:
         return connection
 
     def accept_redis(self, *, crowded: bool = False, all_atomic: bool = False) -> RespConnection | None:
-        """Return the core's end of a connection that a Redis client has opened; None if there is no room for it.
+        """Return the core's end of a connection that a Redis client has opened; None if the node is *crowded*.
 
         *all_atomic*: it came through the port of ``--redis``, not that of ``--resp``.
         """
@@ -353,7 +358,7 @@ class Node:
             self._incarnations.seal()
 
     def dismiss(self) -> None:
-        """Handle nothing more that others send, and tell them so. They know then that it was not done."""
+        """Begin no more requests, and tell the callers so. They then know which requests were not executed."""
         self._dismissed = True
         self._links.dismiss()
 
@@ -370,7 +375,7 @@ class Node:
         return self._links.hello(connection, fields)
 
     def linked(self, connection: Connection, fields: dict[Any, Any]) -> None:
-        """A peer has answered this node's HELLO. Raises RefusedError."""
+        """A peer has responded to this node's HELLO. Raises RefusedError."""
         self._links.linked(connection, fields)
 
     def refused(self, connection: Connection, code: str, message: str, details: object) -> None:
@@ -390,8 +395,8 @@ class Node:
         self._links.dropped(connection)
 
     def handle_request(self, connection: Connection, op: int, id: int, fields: list[Any]) -> None:
-        """Answer a rare request. Raises RequestError, which becomes an error answer."""
-        self.coordinator.commit()  # background tasks may only read what the store has accepted
+        """Pass an infrequent request to its component. Raises RequestError, which becomes an error response."""
+        self.coordinator.commit()  # components may only read what the store has accepted
         try:
             self.runner.handler_of(Op(op))(connection, id, fields)
         except PeerProtocolError as error:

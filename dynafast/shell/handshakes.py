@@ -16,7 +16,7 @@ from typing import Protocol
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.connections.closures import Closures, Limit
 
-SHARE = 3  # responses take at most one part in so many of a busy loop's CPU time
+SHARE = 3  # responses take at most 1/SHARE of a busy loop's CPU time
 BURST_NS = 5_000_000  # for how long they may follow each other without a pause
 PAUSE_NS = 1_000_000  # between two slices. A loop that computes for less than half of it has time to spare
 WAITING_MAX = 16_384  # of clients, and again of peers; each holds only its socket and its ClientHello

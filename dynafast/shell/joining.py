@@ -11,7 +11,7 @@ from dynafast.protocol import Next, meaning
 PATIENCE_NS = 30_000_000_000  # after this, no further attempt begins
 TRY_NS = 5_000_000_000  # how long a seed may be silent
 PAUSE_NS = 200_000_000  # each time all seeds have been asked
-DYING_NS = 6_000_000_000  # the members may take a node that has just died for alive this long
+DYING_NS = 6_000_000_000  # for this long after a node has died, the members may still believe that it is alive
 
 _S = TypeVar("_S")
 
@@ -41,7 +41,7 @@ class Seeds(Generic[_S]):
         return now_ns - self._begun_ns >= PATIENCE_NS
 
     def may_pass(self, code: str, now_ns: int) -> bool:
-        """Return whether to go on asking after a refusal with error code *code*: the reason for it may pass."""
+        """Return whether to keep asking after a refusal with error code *code*, since its cause may be temporary."""
         if code == "unauthenticated":  # other seeds want the same certificate
             return False
         return meaning(code).then is not Next.GIVE_UP or (code == "alive" and now_ns - self._begun_ns < DYING_NS)

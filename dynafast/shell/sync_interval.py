@@ -1,4 +1,4 @@
-"""When to flush the store in durability ``interval``, where most answers do not wait for a flush. May not: flush."""
+"""When to sync the store in durability ``interval``, where most responses do not wait for a sync. May not: sync."""
 
 INTERVAL_NS = 1_000_000_000
 INTERVAL_BYTES = 8 * 1024 * 1024
@@ -8,7 +8,7 @@ class SyncInterval:
     """Limits how much a power cut can destroy: the writes of one interval, or fewer if they reach *bytes_max*.
 
     Args:
-        bytes_max: with so many unsynced bytes, a flush is due before the interval is over.
+        bytes_max: with so many unsynced bytes, a sync is due before the interval is over.
     """
 
     def __init__(self, bytes_max: int = INTERVAL_BYTES) -> None:
@@ -16,7 +16,7 @@ class SyncInterval:
         self._next_ns = 0
 
     def due(self, unsynced_bytes: int, now_ns: int) -> bool:
-        """Return whether a flush must begin now. If so, the next interval begins too."""
+        """Return whether a sync must begin now. If so, the next interval begins too."""
         if not unsynced_bytes or (now_ns < self._next_ns and unsynced_bytes < self._bytes_max):
             return False
         self._next_ns = now_ns + INTERVAL_NS

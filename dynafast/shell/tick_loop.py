@@ -6,21 +6,21 @@ from dynafast.core.node import Node
 from dynafast.shell.redial import Dialler
 from dynafast.shell.sync_interval import SyncInterval
 
-DRAIN_NS = 5_000_000_000  # requests under way have this long to end when the node stops
+DRAIN_NS = 5_000_000_000  # requests in flight have this long to finish when the node stops
 LEAVE_NS = 500_000_000  # after that, clients and other nodes have this long to close their connections
 
 
 class TickLoop:
-    """Ticks the core, begins the connections and flushes that are due, and stops the node once it has ended itself.
+    """Ticks the core, begins the connections and syncs that are due, and stops the node once it has ended itself.
 
     Args:
         node: the core. The process must call `Node.at` before each `tick`.
         uniform: returns a random number between its two arguments.
-        interval: says when to flush although no answer waits for that; None in durability ``group``.
-        pump: sends what the core has produced, and begins a flush if an answer waits for one.
+        interval: says when to sync although no response waits for that; None in durability ``group``.
+        pump: sends what the core has produced, and begins a sync if a response waits for one.
         dial: begins to connect to a peer, given its id and address. The process must tell `dialler` how that ended.
-        sync: begins a flush, unless one is under way.
-        ended: called with the reason when the node has ended itself and stops for good.
+        sync: begins a sync, unless one is in flight.
+        ended: called with the reason when the node has ended itself and stops permanently.
 
     Attributes:
         dialler: chooses the peers to dial.
@@ -47,7 +47,7 @@ class TickLoop:
         self._sync = sync
         self._ended = ended
         self._drained_by_ns = 0
-        self._left_by_ns = 0  # 0: requests are still under way
+        self._left_by_ns = 0  # 0: requests are still in flight
 
     def tick(self, now_ns: int) -> bool:
         """Do what is due. Return whether the node has stopped, so that its process may end."""
@@ -81,7 +81,7 @@ class TickLoop:
         return not self._node.callers or now_ns >= self._left_by_ns
 
     def stop(self, now_ns: int) -> None:
-        """Begin `Node.stop`. Once the Redis clients have gone, the requests in flight have `DRAIN_NS` to end."""
+        """Begin `Node.stop`. Once the Redis clients have gone, the requests in flight have `DRAIN_NS` to finish."""
         if not self.stopping:
             self._node.stop()
             self.stopping = True

@@ -36,7 +36,7 @@ Piece = Callable[[], None]
 TICK_NS = 20_000_000  # between two ticks of a node that has work
 SLICE_NS = 400_000  # after which a slice begins no further piece
 SLICE_PIECES_MAX = 32
-CREDIT_MAX_NS = 2_000_000  # enough to make up for a late wake-up
+CREDIT_MAX_NS = 2_000_000  # enough to compensate for a late wake-up
 PAUSE_MAX_NS = 250_000_000  # the longest wait that one piece causes, such as one that met a slow disk
 GUARANTEED = 0.2  # of the event loop's time
 WRITE_NS = 250_000  # that each write pays: a few times what a node takes to collect a key
@@ -145,7 +145,8 @@ class Admission:
     def piece_size(self, count: int) -> int:
         """Return how many records a piece should take, if *count* at a time are the most efficient.
 
-        Smaller pieces are of no use without requests, nor beside so many that they queue behind each other anyway.
+        Smaller pieces delay requests less. That is of no use if there are no requests, or if there are so many that
+        they queue behind each other anyway.
         """
         is_idle = self.is_idle and self._credited_ns - self._written_ns >= IDLE_NS  # peers send it no writes either
         return count if is_idle or self._load.spare < 1 / 2 else -(-count // SPLIT)
@@ -274,9 +275,10 @@ class Admission:
         return None
 
     def _slice(self) -> None:
-        """Run pieces for `SLICE_NS`, or for the CPU time that requests have just taken: pipelines would outrun GC.
+        """Run pieces for `SLICE_NS`, or for as much CPU time as requests have just taken, if that is longer.
 
-        Waiting for a core does not count. Otherwise slices would grow just when the machine is short of cores.
+        With slices of a fixed length, pipelined writes would outrun GC. Time spent waiting for a core does not count.
+        Otherwise slices would grow just when the machine is short of cores.
         """
         now_ns, cpu_ns = self._stopwatch()
         self._settle(now_ns)

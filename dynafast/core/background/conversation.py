@@ -1,8 +1,8 @@
-"""Conversations of background tasks with peers: several requests in a row, each sent when `Admission` allows it.
+"""Conversations of components with peers: several requests in a row, each sent when `Admission` allows it.
 
 A conversation is a generator. It yields an `Ask`, and is resumed with the response; an error is thrown into it. So the
-steps of a task stand in the code in their order, although nothing blocks. The number of conversations at a time is
-limited, each request has a deadline, and the time of every step is charged to background work.
+code shows the steps in the order in which they happen, although nothing blocks. The number of conversations at a time
+is limited, each request has a deadline, and the time of every step is charged to background work.
 """
 
 from collections import deque
@@ -50,7 +50,7 @@ Done = Callable[[DynafastError | None], None]
 
 
 class Conversations:
-    """The conversations of one background task.
+    """The conversations of one component.
 
     Args:
         runner: the background runner of the node.

@@ -26,7 +26,7 @@ LOOK_EACH_NS = 500_000  # or this much for each of them, if that is longer
 CHECK_MS = 250  # between two checks of a request that has no response yet
 SLOW_NS = 400_000_000  # records that travel for longer are likely to be overtaken by a GC epoch
 NARROW_NS = 10_000_000_000  # a link counts as narrow for so long after a message was seen half-way
-GC_PAUSE_NS = 5_000_000_000  # after such records; it bridges the time until the next ones are sent
+GC_PAUSE_NS = 5_000_000_000  # how long GC pauses after such records: long enough for the next ones to be sent
 
 # Requests that move records for repair or for a transfer.
 RECORDS = frozenset({Op.MERGE, Op.HINT, Op.READ, Op.STREAM})
@@ -43,7 +43,7 @@ class Flow:
 
     Attributes:
         moved_ns: when a part of a long message last arrived, at either end.
-        echoed_ns: when the last heartbeat was sent that the peer has responded to.
+        echoed_ns: the send time of the last heartbeat to which the peer has responded.
         pauses_gc: whether that response said that the peer is moving records over a narrow link.
     """
 
@@ -65,8 +65,8 @@ class LinkProgress:
 
     Attributes:
         flows: node id -> what has moved on the link to that node.
-        pauses_gc_until_ns: until when this node asks all members to begin no GC. A new GC epoch would invalidate the
-            records that it is moving over a narrow link, at each attempt again.
+        pauses_gc_until_ns: until when this node asks all members to begin no GC. Otherwise a new GC epoch could
+            invalidate every attempt to move records over a narrow link.
     """
 
     def __init__(self, cluster: ClusterState) -> None:
@@ -85,7 +85,7 @@ class LinkProgress:
         self._inputs.pop(connection, None)
 
     def tick(self, now_ns: int) -> None:
-        """Note which long messages have grown, and tell the senders of requests."""
+        """Note which long messages have grown. If one is a request, send its sender a progress notice."""
         if now_ns < self._next_ns:
             return
         self._next_ns = now_ns + max(LOOK_NS, LOOK_EACH_NS * len(self._inputs))

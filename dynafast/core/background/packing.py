@@ -10,14 +10,14 @@ from dynafast.errors import CorruptRecordError
 
 
 class Packed(NamedTuple):
-    """What became of the first of a list of object keys.
+    """The records for one message, which `pack` has read from the start of a list of object keys.
 
     Attributes:
-        round: the round number of this node when the records were read: it travels with them.
+        epoch: the GC epoch of this node when the records were read. It is sent with them.
         items: (object key, encoded record, digest) of each record that is to be sent.
         absent: the keys under which nothing is stored.
         corrupt_keys: the keys whose record cannot be read.
-        left: the keys that there was no room for.
+        left: the remaining keys, which did not fit into the message.
     """
 
     epoch: int
@@ -37,7 +37,7 @@ class Packed(NamedTuple):
 
 
 def pack(replica: Replica, keys: Sequence[bytes], skips: Callable[[bytes, Record], bool] | None = None) -> Packed:
-    """Read the records of *keys* until a message is full. A record for which *skips* says so is left out."""
+    """Read the records of *keys* until a message is full. Leave out those for which *skips* returns true."""
     number = replica.epoch
     items: list[tuple[bytes, bytes, int]] = []
     absent: list[bytes] = []

@@ -25,7 +25,8 @@ from dynafast.protocol import Op
 Handler = Callable[[Connection, int, list[Any]], None]
 Ops = Mapping[Op, Handler]
 
-# Requests of the background work of peers. Those that only read wait for admission; the others are absorbed.
+# Requests that peers send for their background work. Those that only read wait for admission. The others run at once,
+# and their time is charged afterwards (`Admission.absorb`).
 BULK_READS = frozenset({Op.KEYS, Op.READ})
 BULK_OTHERS = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES})
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
@@ -206,9 +207,9 @@ class BackgroundRunner:
     def call_all(
         self, peers: Sequence[Peer], op: Op, fields: list[Any], timeout_ms: int, done: Callable[[int], None]
     ) -> None:
-        """Send one request to several peers. When each has answered or failed, call ``done(answered)`` once.
+        """Send one request to several peers. When each has responded or failed, call ``done(count)`` once.
 
-        *answered* says how many have answered without an error.
+        *count* says how many have responded without an error.
         """
         left, answered = len(peers), 0
 
@@ -225,7 +226,7 @@ class BackgroundRunner:
             done(0)
 
     def prefetch(self, keys: Iterable[bytes], piece: Piece) -> None:
-        """Have threads load the records of some object keys, and then run *piece*. It pays if the store `is_slow`."""
+        """Have threads load the records of some object keys, then run *piece*. Use it if the store `is_slow`."""
 
         def run() -> None:
             try:
@@ -255,10 +256,11 @@ class Component:
         self.runner = runner
 
     def ops(self) -> Ops:
-        """Return the handler of each request that this serves. The request has passed its row in `Op` by then.
+        """Return the handler of each request that this component serves.
 
-        A handler gets (connection, id, fields), and responds through the connection, now or later. It may raise
-        RequestError, PeerProtocolError or StoreError, which becomes an error response.
+        A request reaches its handler only after it was checked against its row in `Op`. The handler gets (connection,
+        id, fields), and responds through the connection, now or later. It may raise RequestError, PeerProtocolError or
+        StoreError, which becomes an error response.
         """
         return {}
 

@@ -2,7 +2,7 @@
 
 Source: Dynamo (SOSP 2007), section 4.8. Only the node itself writes its entry, except that others may mark it as
 removed. So (generation, version) orders the entries of one node, and the merge is commutative, associative and
-idempotent. This order cannot tell which of two starts of a node runs on an old copy of its folder: `Start` can.
+idempotent. This order cannot tell which of two starts of a node runs on an old copy of its data directory. `Start` can.
 
 May not: read a clock, send anything, or decide anything about data.
 """
@@ -30,7 +30,7 @@ def is_node_id(value: object) -> TypeGuard[bytes]:
 
 
 class Earlier(NamedTuple):
-    """What a start remembers of an earlier one: its incarnation, and the digest of its last entry in the folder."""
+    """What a start remembers of an earlier one: its incarnation, and the digest of its last stored entry."""
 
     generation: int
     version: int
@@ -39,10 +39,10 @@ class Earlier(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Start:
-    """One start of a node, with the earlier starts that its folder has seen, the oldest first.
+    """One start of a node, with the earlier starts that its data directory has seen, the oldest first.
 
-    Two copies of one folder have the same past until both are started. From then on each copy has an incarnation that
-    the other has never heard of.
+    Two copies of one data directory have the same past until both are started. From then on each copy has an
+    incarnation that the other has never heard of.
     """
 
     generation: int
@@ -77,21 +77,24 @@ class Start:
         }
 
     def began_with(self, known: "Start") -> bool:
-        """Return whether the folder had all that *known* says when this start began, so that nothing was lost."""
+        """Return whether this start began with a data directory that had all of *known*, so that nothing was lost."""
         for start in self.earlier:
             if start.incarnation == known.incarnation:
                 return (known.generation, known.version) <= (start.generation, start.version)
         return len(self.earlier) == EARLIER_MAX and known.generation < self.earlier[0].generation
 
     def is_after(self, other: "Start") -> bool:
-        """Return whether this start came after *other*, on the same folder or on a copy of it."""
+        """Return whether this start came after *other*, on the same data directory or on a copy of it."""
         return any(start.incarnation == other.incarnation for start in self.earlier)
 
     def may_speak(self, known: "Start") -> bool:
-        """Return whether this start may speak for its node, given that others know *known*; else its folder is old."""
+        """Return whether this start may speak for its node, given that other nodes know the start *known*.
+
+        If it may not, its data directory is an old copy.
+        """
         if self.incarnation == known.incarnation or known.is_after(self):
-            # If *known* is a later start, it ran on a copy of the folder while this start went on. This start has then
-            # raised its generation above that of the copy (`Incarnations.hear`).
+            # If *known* is a later start, it ran on a copy of the data directory while this start kept running. This
+            # start has then raised its generation above that of the copy (`Incarnations.hear`).
             return self.generation >= known.generation
         return self.began_with(known)
 
@@ -107,7 +110,7 @@ class Entry:
         version: counts the changes of the entry since that start.
         seats: the seats that the node serves or has given away, as `dynafast.core.cluster.seats.pack` writes them.
         incarnation: 8 random bytes, drawn at every start.
-        earlier: the starts before this one, as the folder had them.
+        earlier: the starts before this one, as the data directory had them.
     """
 
     id: bytes
@@ -199,7 +202,7 @@ def started_again(last: Entry, incarnation: bytes, **changes: object) -> Entry:
     """Return the first entry of a new start of a node.
 
     Args:
-        last: the entry of the previous start, from the folder.
+        last: the entry of the previous start, from the data directory.
         incarnation: 8 random bytes.
         changes: fields that differ from *last*, in the form of `Entry.to_wire`.
 
@@ -212,7 +215,10 @@ def started_again(last: Entry, incarnation: bytes, **changes: object) -> Entry:
 
 
 def later(ours: Entry, theirs: Entry) -> Entry:
-    """Return the entry that wins: a removed one for ever, then the higher (generation, version), then larger bytes."""
+    """Return the entry that wins a merge.
+
+    A removed entry always wins. Otherwise the higher (generation, version) wins, and then the larger encoding.
+    """
     if (ours.status is Status.REMOVED) != (theirs.status is Status.REMOVED):
         return ours if ours.status is Status.REMOVED else theirs
     if ours.digest != theirs.digest:
@@ -225,7 +231,10 @@ def _replaces(entry: Entry, known: Entry) -> bool:
 
 
 def _hash_of(entry: Entry) -> int:
-    """Hash what tells two entries apart. A removal keeps the digest, and two copies of a node can reach the same."""
+    """Hash what tells two entries apart.
+
+    The digest is not enough: a removal does not change it, and two copies of a node can reach the same digest.
+    """
     return xxh3_64_intdigest(dumps([entry.id, *entry.digest, entry.status.value, entry.incarnation]))
 
 
@@ -246,8 +255,8 @@ class Membership:
     def merge(self, entries: Iterable[Entry]) -> list[Entry]:
         """Merge *entries* into those known; return the ones that were news.
 
-        An entry from an old copy of a node's folder never replaces one of which the copy does not know: members that
-        know better must be able to tell the copy (`dynafast.core.membership.incarnations`).
+        An entry from an old copy of a node's data directory never replaces an entry that the copy lacks. Members need
+        the latter to tell the copy that it is old (`dynafast.core.membership.incarnations`).
         """
         news: list[Entry] = []
         for entry in entries:
@@ -286,8 +295,8 @@ class Membership:
     def compare(self, digests: object, removed_hash: object = None) -> tuple[list[Entry], list[bytes]]:
         """Return the entries that the sender of *digests* may lack, and the ids of those that this node lacks.
 
-        A removal does not change a digest. So all removed entries are among the former, unless the sender has the same
-        *removed_hash*.
+        A removal does not change a digest. So the returned entries include all removed ones, unless the sender has the
+        same *removed_hash*.
 
         Raises:
             PeerProtocolError: *digests* is malformed.

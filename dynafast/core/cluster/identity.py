@@ -1,6 +1,6 @@
-"""What a data folder remembers of its node and its cluster, in the store's ``META`` family.
+"""What a data directory remembers of its node and its cluster, in the store's ``META`` family.
 
-Reads and writes only through the store that it is given. Knows nothing of folders, sockets or other nodes.
+Reads and writes only through the store that it is given. Knows nothing of the file system, sockets or other nodes.
 """
 
 from collections.abc import Iterable
@@ -49,7 +49,7 @@ class ClusterFacts:
     hash: str = HASH_NAME
 
     def to_wire(self) -> dict[str, object]:
-        """Return the map that joining nodes receive, and that folders store."""
+        """Return the map that joining nodes receive, and that data directories store."""
         return {
             "cluster": self.cluster,
             "partitions": self.partitions,
@@ -80,14 +80,14 @@ class ClusterFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """Which node of which cluster a folder belongs to."""
+    """Which node of which cluster a data directory belongs to."""
 
     node: bytes
     facts: ClusterFacts
 
 
 def load(store: Store) -> Identity | None:
-    """Return the identity that the folder remembers, or None for a new folder. Raises StoreFormatError."""
+    """Return the identity that the data directory remembers, or None if it is new. Raises StoreFormatError."""
     data = store.read(Family.META, _IDENTITY)
     if data is None:
         return None
@@ -99,7 +99,7 @@ def load(store: Store) -> Identity | None:
 
 
 def save(store: Store, identity: Identity, known: Iterable[Entry], *, number: int = 0) -> None:
-    """Store an identity, the member entries *known* so far, and the round number to start with. The caller syncs."""
+    """Store an identity, the member entries *known* so far, and the initial GC epoch *number*. The caller syncs."""
     batch = Batch()
     batch.put(Family.META, _IDENTITY, dumps({**identity.facts.to_wire(), "node": identity.node}))
     batch.put(Family.META, _EPOCH, number.to_bytes(8, "big"))
@@ -114,12 +114,12 @@ def put_entries(batch: Batch, known: Iterable[Entry]) -> None:
 
 
 def load_entries(store: Store) -> list[Entry]:
-    """Return the member entries that the folder remembers."""
+    """Return the member entries that the data directory remembers."""
     return [Entry.from_wire(loads(value)) for _, value in _under(store, _ENTRY)]
 
 
 def last_address(store: Store) -> str | None:
-    """Return the address that the node of this folder had when it last ran; None for a new folder."""
+    """Return the address that the node had when it last ran; None for a new data directory."""
     known = load(store)
     if known is None:
         return None
@@ -139,7 +139,7 @@ def was_removed(store: Store) -> bool:
 
 
 def protect(store: Store) -> None:
-    """Remember that this folder was served with access control."""
+    """Remember that this data directory was served with access control."""
     if not is_protected(store):
         batch = Batch()
         batch.put(Family.META, _PROTECTED, b"")
@@ -147,7 +147,7 @@ def protect(store: Store) -> None:
 
 
 def is_protected(store: Store) -> bool:
-    """Whether this folder was ever served with access control."""
+    """Whether this data directory was ever served with access control."""
     return store.read(Family.META, _PROTECTED) is not None
 
 
@@ -216,7 +216,7 @@ def load_clock(store: Store) -> tuple[int, int]:
 
 
 def load_epoch(store: Store) -> int:
-    """Return the round number that the folder remembers; 0 for a new folder."""
+    """Return the GC epoch that the data directory remembers; 0 if it is new."""
     data = store.read(Family.META, _EPOCH)
     return 0 if data is None else int.from_bytes(data, "big")
 
@@ -232,7 +232,8 @@ def save_clock(store: Store, time: int, steady_ms: int) -> None:
 def reset_clock(store: Store, now_ms: int) -> int:
     """Set the saved time of a stopped node back to *now_ms*, and sync. Return by how many milliseconds; 0: no change.
 
-    The GC epoch, ballots and versions stay as they are. A lead that running nodes can have is left alone.
+    The GC epoch, ballots and versions stay as they are. So does a saved time that is at most `_LEAD_MS` ahead, since
+    that is normal for a running node.
     """
     lead_ms = to_ms(load_clock(store)[0]) - now_ms
     if lead_ms <= _LEAD_MS:

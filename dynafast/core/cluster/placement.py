@@ -3,7 +3,7 @@
 All nodes that know the same members compute the same lists, in whatever order they heard of them. So there is no
 leader, and nothing to agree on. Source: Dynamo (SOSP 2007), section 6.2, strategy 3 (equal partitions).
 
-`place` keeps these rules; an earlier rule goes before a later one:
+`place` keeps these rules; an earlier rule takes precedence over a later one:
 
 1. The first N nodes of a list are on distinct hosts.
 2. They are in distinct zones as far as the weights allow: always if no zone weighs more than one replica per partition.
@@ -15,7 +15,7 @@ leader, and nothing to agree on. Source: Dynamo (SOSP 2007), section 6.2, strate
 Partitions choose zones, then hosts within each zone, then nodes on each host, each time by
 `dynafast._ext.data.placement.spread`. All numbers are integers or fractions until they are ranked there.
 
-May not: know how members are found, which of them answer, or which nodes serve a partition today.
+May not: know how members are found, which of them respond, or which nodes serve a partition today.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -93,7 +93,8 @@ def place(members: Collection[Member], *, partitions: int, replicas: int) -> Pla
     fair = _fair_shares(hosts, targets, warnings)
     shares = _zone_shares(hosts, fair, targets, warnings)
     for last in (False, True):
-        # With tolerances, a small member can get fewer replicas than first places. Then all is computed anew without.
+        # With tolerances, a small member can get fewer replicas than it is due first places. In that case, the second
+        # pass computes everything again without tolerances.
         tree = _tree(ordered, hosts, shares, fair, partitions=partitions, exact=last or targets == 1)
         choices = bytearray(partitions * len(ordered))
         _fill(bytes([targets]) * partitions, tree, choices, len(ordered))
@@ -324,7 +325,10 @@ def _bounds(share: Fraction, partitions: int, *, exact: bool) -> tuple[int, int]
 
 
 def _group(parts: Sequence[_Part], partitions: int, *, exact: bool) -> _Part:
-    """Return a group of *parts*. It ranks each partition as the part does that would take its next replica there."""
+    """Return a group of *parts*.
+
+    For each partition, the group has the rank of the part that would take the group's next replica of that partition.
+    """
     if len(parts) == 1:
         return parts[0]
     share = sum((part.share for part in parts), Fraction(0))
@@ -353,7 +357,7 @@ def _shifted(column: bytes, by: int) -> bytes:
 
 
 def _fill(demand: bytes, parts: Sequence[_Part], cells: bytearray, columns: int) -> None:
-    """Choose parts for the replicas of every partition, then go on within each part. Mark chosen nodes in *cells*.
+    """Choose parts for the replicas of every partition, then recurse into each part. Mark chosen nodes in *cells*.
 
     Args:
         demand: for each partition, how many replicas *parts* hold together.

@@ -5,7 +5,7 @@ k counts the hand-overs. Which nodes *should* serve a partition, its targets, is
 (`placement`); a seat moves from its owner to a target that has none. Quorums count distinct seats (`Coordinator`). So
 if R + W > N, every read quorum has a seat in common with every write quorum, whatever the nodes knew of the members.
 
-May not: write, flush or send anything. This module only computes.
+May not: write, sync or send anything. This module only computes.
 """
 
 import struct
@@ -20,7 +20,7 @@ _SEAT = struct.Struct(">IBI")
 _GIVEN = 0x80  # bit in the byte of the seat's number: the seat was given away, and not yet seen to be taken
 
 SEAT_SIZE = _SEAT.size
-VACANT_K = 1 << 16  # more than all hand-overs of one seat that no remaining node has heard of
+VACANT_K = 1 << 16  # more than the hand-overs that a seat can have had without any remaining node knowing
 
 
 class Seat(NamedTuple):
@@ -200,8 +200,8 @@ class SeatMap:
     def vacant(self, partition: int) -> dict[int, int]:
         """Return the seats of *partition* that no entry names, each with a k above all that were seen.
 
-        This happens if a node takes a seat and is lost when only the giver has heard of that, and if the giver, which
-        need not remember the seat any more, is then lost too.
+        A seat becomes vacant like this. A node takes it, and only the giver hears of that, so the giver stops listing
+        the seat. Then both nodes are lost.
         """
         known = [self.owners[partition], self.moving.get(partition, {})]
         lost = self.lost.get(partition, {})

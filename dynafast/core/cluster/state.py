@@ -34,7 +34,7 @@ class Observer(Protocol):
     """Is told of the changes in a `ClusterState`."""
 
     def heard_of_self(self, entry: Entry) -> None:
-        """A peer has sent an entry of this node: its present one, an older one, or that of a copy of its folder."""
+        """A peer has sent an entry of this node: the present one, an older one, or one from a copied data directory."""
 
     def own_saved(self, entry: Entry) -> None:
         """The changed entry of this node is on the disk, and is sent to other nodes from now on."""
@@ -53,12 +53,12 @@ class Observer(Protocol):
 
 
 class Report(NamedTuple):
-    """What another node has told of itself, in its last answer to a heartbeat.
+    """What another node has told of itself, in its last response to a heartbeat.
 
     Attributes:
         keys, bytes: what it stores; None: unknown.
         sequence: how often its store has changed since its start; None: unknown.
-        warnings: what an operator must mend or know of.
+        warnings: what an operator must fix or know about.
         space: that of its disk; None: unknown.
     """
 
@@ -90,7 +90,7 @@ class ClusterState:
 
     Attributes:
         own: the present entry of this node. Other nodes get it only once it is on the disk.
-        before: the entry of this node that the folder had when this start began.
+        before: the entry of this node that the data directory had when this start began.
         membership: the entries of all nodes, in the form that other nodes may be sent.
         seats: the owner of each seat.
         given: the seats that this node has given away, and that it has not seen to be taken.
@@ -99,8 +99,8 @@ class ClusterState:
         peer_ops: node id -> the operations that it listed in its last HELLO.
         me: what the request path knows of this node.
         view: which nodes serve each partition, for the request path.
-        ended: why this node has ended itself: ``left``, ``removed``, ``stale`` (its folder is an old copy) or ``copy``
-            (of the folder of a node that runs); None while it serves.
+        ended: why this node has ended itself: ``left``, ``removed``, ``stale`` (its data directory is an old copy) or
+            ``copy`` (its data directory is a copy of that of a running node); None while it serves.
     """
 
     def __init__(
@@ -140,7 +140,7 @@ class ClusterState:
         self._placed: list[tuple[bytes, int, str, str]] = []  # the members that `_placement` was computed for
         self._placement: Placement
         self._unwritten: dict[bytes, Entry] = {}  # entries of other nodes that the store has refused
-        self._following = 0  # the highest round number that was written to follow a peer
+        self._following = 0  # the highest GC epoch that was written to follow a peer
 
     def start(self) -> None:
         """Write the entry of this start, and compute the placement and the view."""
@@ -151,7 +151,7 @@ class ClusterState:
         self.replica.start(self.view.own)
 
     def end(self, why: str) -> None:
-        """End this node for good. *why* is a value of ``ended``."""
+        """End this node permanently. *why* is a value of ``ended``."""
         self.ended = why
         self._observer.ended_itself()
         self.trace("node.ended", why=why)
@@ -324,22 +324,25 @@ class ClusterState:
         return node in self.peer_ops and op not in self.peer_ops[node]
 
     def refusal(self, error: StoreError) -> RefusedError:
-        """Return the error that answers a request which the store has refused. It names this node."""
+        """Return the error response to a request that the store has refused. It names this node."""
         name = self.own.name
         return RefusedError(f"the disk of node {name} refused: {error}", {"name": name}, code="store-error")
 
     # ---- what the request path asks for
 
     def amnesia(self, key: bytes) -> None:
-        """A client knows a dot of this node that the node itself does not know: its folder has lost writes."""
+        """A client knows a dot of this node that the node itself does not know: its data directory has lost writes."""
         self.trace("actor.amnesia", key=key[:64])
 
     def vacancies(self, partition: int) -> list[tuple[Peer, int]]:
         """Return a row for each seat of *partition* that has no owner, and needs a fallback until it has one again.
 
-        A row has a placeholder for the node that the fallback keeps hints for, and all these seats as bits. That node
-        is the seat's removed owner, or else a member that is down, which may hold the transfer up. A seat that moves in
-        a healthy cluster gets no fallback: a retry finds its new owner, and keeps the guarantees of strict quorums.
+        Each row is a pair. The first item is a placeholder for the node that the fallback keeps hints for. That node is
+        the seat's removed owner, or else a member that is down and may be holding the transfer up. The second item has
+        a bit for every seat that gets a row.
+
+        A seat that moves in a healthy cluster gets no fallback: a retry finds its new owner, and keeps the guarantees
+        of strict quorums.
         """
         seats, entries = self.seats, self.membership.entries
         if len(seats.owners[partition]) == self.facts.replicas:
@@ -355,12 +358,12 @@ class ClusterState:
         return [(Peer(id=id, name=entries[id].name, host=NO_HOST), bits) for id in absent.values()]
 
     def follow_epoch(self, number: int) -> None:
-        """Raise the round number of this node to that of a peer. The new number counts once it is on the disk."""
+        """Raise the GC epoch of this node to that of a peer. The new epoch takes effect once it is on the disk."""
         if number <= max(self._following, self.replica.epoch) or not self.clock.accepts_epoch(number):
             return
         try:
             self.replica.write_epoch(number)
-        except StoreError as error:  # the node that needs the new number asks again
+        except StoreError as error:  # the node that needs the new epoch asks again
             self.trace("store.refused", what="GC epoch", error=str(error))
             return
         self._following = number

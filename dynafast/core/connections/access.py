@@ -11,11 +11,11 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.access import Level, Pass
 from dynafast.errors import AccessDeniedError
 
-CHECK_MS = 1000  # between two looks whether tokens have expired or were withdrawn
+CHECK_MS = 1000  # between two checks for tokens that have expired or were revoked
 
 
 class Credentials(Protocol):
-    """What the shell knows about the keys of the cluster.
+    """What the shell knows about the certificates and tokens of the cluster.
 
     Attributes:
         trusted: whether callers without encryption, certificate and token have all rights.
@@ -27,14 +27,17 @@ class Credentials(Protocol):
         """Return what a token stands for. Raises AccessDeniedError if it is not one of this cluster."""
 
     def is_revoked(self, id: str) -> bool:
-        """Whether the administrator has withdrawn the token or certificate with that id."""
+        """Whether the administrator has revoked the token or certificate with that id."""
 
     def is_retired(self, issuer: bytes) -> bool:
         """Whether the node has stopped trusting the CA that `Pass.issuer` names."""
 
 
 class Access:
-    """Gives every caller its rights, and takes them back in time. With *keys* None, everybody has all rights."""
+    """Gives every caller its rights, until its credentials expire or are revoked.
+
+    If *keys* is None, everybody has all rights.
+    """
 
     def __init__(self, keys: Credentials | None) -> None:
         self._keys = keys
@@ -89,9 +92,10 @@ class Access:
         return self._keys is not None and (self._keys.is_revoked(given.id) or self._keys.is_retired(given.issuer))
 
     def tick(self, now_ms: int) -> None:
-        """Take back the rights that have ended. A client gets errors from then on.
+        """Take back the rights whose credentials are no longer valid. A client gets errors from then on.
 
-        Nodes and redis clients are cut off: these could go on to get what they have asked for before, such as messages.
+        Nodes and Redis clients are disconnected. Otherwise they could keep receiving what they asked for earlier, such
+        as messages.
         """
         if self._next_ms - CHECK_MS <= now_ms < self._next_ms:  # the system clock may have stepped back
             return

@@ -1,7 +1,7 @@
 """The connections between nodes: which peers to connect to, what a HELLO must say, and which peers have connected.
 
 Between two nodes there are two connections. Each node sends its requests through the connection that it has opened
-itself, and answers the peer's requests through the other one. May not: open a socket.
+itself, and responds to the peer's requests through the other one. May not: open a socket.
 """
 
 from collections.abc import Sequence
@@ -38,7 +38,7 @@ class Links:
 
     Args:
         cluster, runner: those of the node.
-        seeds: addresses at which to look for members while no member answers at its own address.
+        seeds: addresses at which to look for members while no member responds at its own address.
         access: checks who callers are.
 
     Attributes:
@@ -55,7 +55,7 @@ class Links:
         self._inbound: dict[bytes, list[Connection]] = {}  # node -> the connections that it has opened
         self._arrived: dict[bytes, None] = {}  # nodes that have connected since the last call of `arrived`
         self._denied: dict[bytes, int] = {}  # peer -> when to dial it again, after one side has not trusted the other
-        self._only_peers: set[Connection] = set()  # connections for which there is room only if they are from peers
+        self._only_peers: set[Connection] = set()  # connections over the limit, which only peers may keep
         self._finishing: list[Connection] = []  # dismissed callers that still have requests in flight
 
     # ---- connections that this node opens
@@ -80,7 +80,7 @@ class Links:
         ]
         found = {id: entries[id].address for id in sorted(lacking) if entries[id].member}
         if self._seeds and found and not cluster.linked_peers():
-            # All members may have new addresses. The node that answers at a seed tells its id, and then all addresses.
+            # All members may have new addresses. The node at a seed's address tells its id, and then all addresses.
             for id, address in found.items():
                 found[id] = [address, *self._seeds][self._runner.random64() % (1 + len(self._seeds))]
         return found
@@ -101,7 +101,7 @@ class Links:
         return hello(self._cluster.own, cluster=self._cluster.facts.cluster, to=node) | self._upgrade.told()
 
     def linked(self, connection: Connection, fields: dict[Any, Any]) -> None:
-        """A peer has answered this node's HELLO: requests can be sent to it. Raises RefusedError."""
+        """A peer has responded to this node's HELLO: requests can be sent to it. Raises RefusedError."""
         cluster, runner = self._cluster, self._runner
         peer: Peer = connection.peer
         try:
@@ -118,7 +118,7 @@ class Links:
             return
         try:
             self._incarnations.check_response(peer, fields)
-        except RefusedError:  # the peer may not reach any other node, so this one must tell it that its folder is old
+        except RefusedError:  # the peer may reach no other node, so this one must tell it that it runs on an old copy
             connection.request(Op.GOSSIP, 1, [{"entries": [cluster.membership.entries[peer.id].to_wire()]}])
             raise
         if peer.link is not None and peer.link is not connection:
@@ -221,8 +221,8 @@ class Links:
             raise RefusedError("this node was removed from the cluster and cannot come back", code="removed")
         self._upgrade.check_peer(fields)
         if self._incarnations.check_caller(fields):
-            # Read nothing more that earlier starts of the node have sent: their records may be older than a round that
-            # has deleted tombstones since.
+            # Read nothing more that earlier starts of the node have sent: their records may predate a
+            # collection that has since deleted tombstones.
             for older in self._inbound.get(id, []):
                 older.close()
 

@@ -1,8 +1,8 @@
 """Which data format a node stores, and how far it has come in switching to the newest (docs/operations/upgrade.md).
 
-Format 3 adds collections, and under `RESERVED_PREFIX` items and Redis databases. Format 4 adds the ranks of overwrites
-and touches to records. Format 5 adds versions that are ranked once, whose floors have names. A release that knows only
-an earlier format would misread them.
+Format 3 adds collections. It also adds items and Redis databases, whose keys begin with `RESERVED_PREFIX`. Format 4
+adds the ranks of overwrites and touches to records. Format 5 adds versions that are ranked once, whose floors have
+names. A release that knows only an earlier format would misread them.
 """
 
 from enum import IntEnum
@@ -47,7 +47,7 @@ def load_stage(store: Store) -> FormatStage:
 
 
 def save_stage(store: Store, stage: int) -> None:
-    """Store a stage, if it is one of those that last. The caller syncs. Raises StoreError."""
+    """Store a stage, if it is one that survives a restart. The caller syncs. Raises StoreError."""
     if stage >= FormatStage.RAISED:
         known = FormatStage(min(stage, NEWEST_STAGE))
         batch = Batch()

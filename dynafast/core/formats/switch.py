@@ -1,9 +1,10 @@
 """The switch to the new data format, which ``dynafast upgrade`` drives through any one node.
 
-The command has all members reserve the prefix, scans for keys that use it, and then asks for the switch. That takes
-several rounds, each of which needs every member: check that the reservation still holds, and then for each format raise
-the store to it and enable it. So new kinds of data exist only once no member can be started with a release that would
-misread them. A switch that is interrupted is finished by running the command again.
+The command has all members reserve the prefix, scans for keys that use it, and then asks for the switch. The switch
+takes several steps, and every member must finish each step before the next one begins. The members first check that the
+reservation still holds. Then, for each format, they raise their stores to it, and enable it. So new kinds of data exist
+only once no member can be started with a release that would misread them. A switch that is interrupted is finished by
+running the command again.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -19,7 +20,7 @@ from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import NEW_FORMAT
 
 RESPONSE_MS = 3000
-# What a client can ask for -> the rounds in which all members take part.
+# What a client can ask for -> the steps that all members then take, in order.
 ROUNDS = {
     "reserve": ("support-5", "reserve"),
     "release": ("release",),
@@ -45,7 +46,7 @@ Done = Callable[[FormatStage | None, DynafastError | None], None]
 
 
 class FormatSwitch(RequestHandler):
-    """Answers UPGRADE, and keeps nodes of earlier releases out of a cluster that has switched.
+    """Handles UPGRADE, and keeps nodes of earlier releases out of a cluster that has switched.
 
     Attributes:
         reserved: whether this node refuses keys with the reserved prefix.
@@ -107,7 +108,7 @@ class FormatSwitch(RequestHandler):
             self._enter(stage)
             self.runner.trace("format.changed", stage=stage.name.lower())
             for step, reached in FOLLOW.items():
-                if stage == reached:  # a node that has joined during the switch has missed its rounds
+                if stage == reached:  # a node that has joined during the switch has missed its steps
                     peers = self.cluster.linked_peers()
                     self.runner.call_all(peers, Op.UPGRADE, [step, False], RESPONSE_MS, lambda _answered: None)
 

@@ -1,15 +1,15 @@
-"""What an operator must mend at this node, or should know about it.
+"""What an operator must fix at this node, or should know about it.
 
-Answers to heartbeats carry these alarms, so that ``status`` shows them at any node. They are:
+Responses to heartbeats carry these alarms, so that ``status`` shows them at any node. They are:
 
-* The disk is full: the store refuses every write until there is room again. This is logged when it begins and when it
+* The disk is full: the store refuses every write until space is freed. This is logged when it begins and when it
   ends, not for each write. The store notices free space only when it writes, so this task tries a small write each
   second.
 * The store refuses writes for another reason, which is handled likewise, or has stalled for several seconds.
 * The store has a warning of its own, such as for a deleted WAL or for few inodes. Each new one is logged.
 * A file is corrupt (`dynafast.core.repair.corrupt_files`).
-* This node has refused another node that was started on an old copy of its folder. The process of that node has ended,
-  and only its own log and the nodes that refused it know why.
+* This node has refused another node that was started on an old copy of its data directory. The process of that node has
+  ended, and only its own log and the nodes that refused it know why.
 * Members of another cluster call this node. It was probably one of them, and has founded a cluster of its own because
   its data directory was empty.
 * No other machine has reached this new node (`dynafast.core.membership.reachability`).
@@ -93,7 +93,7 @@ class Alarms(BackgroundTask):
         return {"refused": self._overload.metrics(self.runner.now_ns)}
 
     def refused(self, id: bytes, refusal: RefusedError) -> None:
-        """This node has refused the HELLO of node *id*. Remember that if the reason is a copy of its folder."""
+        """This node has refused the HELLO of node *id*. Remember that if it runs on a copied data directory."""
         if refusal.code in ("stale-generation", "alive") and id in self.cluster.membership.entries:
             self._copies[id] = self.runner.now_ns
 
@@ -111,7 +111,7 @@ class Alarms(BackgroundTask):
         self._stranger = warning, now_ns + STRANGER_NS
 
     def accepted(self, id: bytes) -> None:
-        """This node has accepted the HELLO of node *id*: the node runs on the right folder again."""
+        """This node has accepted the HELLO of node *id*: the node runs on the right data directory again."""
         self._copies.pop(id, None)
 
     def tick(self, now_ns: int) -> None:
@@ -157,6 +157,6 @@ class Alarms(BackgroundTask):
 
 
 def told_sentences(told: object) -> list[str]:
-    """Return the alarms in a peer's answer to a heartbeat, without any that break the limits above."""
+    """Return the alarms in a peer's response to a heartbeat, without any that break the limits above."""
     sentences = told if isinstance(told, list) else []
     return [text for text in sentences[:TOLD_MAX] if isinstance(text, str) and len(text) <= TOLD_SIZE]

@@ -1,6 +1,6 @@
 """Counts the partitions that can be read and written with the cluster's quorums, as one node sees its peers.
 
-Keys are spread evenly, so their share is that of the keys.
+Keys are spread evenly, so the share of available partitions is also the share of available keys.
 """
 
 from collections import Counter

@@ -10,7 +10,7 @@ from dynafast.wording import CERTIFICATE_WARNING
 
 DAY_MS = 86_400_000
 WARN_MS = 30 * DAY_MS
-RETRY_NS = DAY_MS * 1_000_000  # of a line in the log
+RETRY_NS = DAY_MS * 1_000_000  # after this long, the same warning is logged again
 
 
 class Certificate(BackgroundTask):

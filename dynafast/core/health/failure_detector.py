@@ -1,14 +1,14 @@
-"""Failure detector: suspects peers whose answers to heartbeats are overdue. The suspicion is local to this node.
+"""Failure detector: suspects peers whose responses to heartbeats are overdue. The suspicion is local to this node.
 
 Source: Dynamo (SOSP 2007), section 4.8.3, with accrual detection (Hayashibara et al., 2004): a peer is suspected when
-it has been silent for much longer than it usually takes to answer. Its next answer ends the suspicion. A slow peer is
-suspected once at most, since its first late answer lengthens the silence that is allowed to it. Any answer to a request
-of this node counts as a sign of life. Requests of the peer do not: they do not prove that it hears this node.
+it has been silent for much longer than it usually takes to respond. Its next response ends the suspicion. A slow peer
+is suspected once at most, since its first late response lengthens the silence that is allowed to it. Any response to a
+request of this node counts as a sign of life. Requests of the peer do not: they do not prove that it hears this node.
 
-A link is *congested* while a long message moves on it and holds up all responses (see `LinkProgress`). It stays open. The
-peer is suspected only if the other nodes can serve without it, since a slow quorum is better than none.
+A link is *congested* while a long message moves on it and holds up all responses (see `LinkProgress`). It stays open.
+The peer is suspected only if the other nodes can serve without it, since a slow quorum is better than none.
 
-A peer whose disk does not finish a flush says so in its answers. It is suspected while that lasts, since it could not
+A peer whose disk does not finish a sync says so in its responses. It is suspected while that lasts, since it could not
 acknowledge a write.
 
 A suspected peer gets no requests of clients. Suspicion moves no seats, and other nodes are not told of it.
@@ -39,9 +39,9 @@ PING_EACH_NS = 10_000_000
 
 PATIENCE_MIN_NS = 600_000_000
 PATIENCE_MAX_NS = 3_000_000_000
-STALL_NS = 1_000_000_000  # a peer whose flush takes longer is suspected
-HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and made anew
-HELLO_NS = 3_000_000_000  # so is a connection on which the hello is not answered for this long
+STALL_NS = 1_000_000_000  # a peer whose sync takes longer is suspected
+HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and opened again
+HELLO_NS = 3_000_000_000  # so is a connection on which the hello gets no response for this long
 PAUSE_NS = 350_000_000  # longer than an idle node sleeps: if this node had no tick for so long, it was away itself
 RESPONSE_MS = 10_000  # longer than `HOPELESS_NS`
 
@@ -49,29 +49,29 @@ MUTE = "it accepts connections, but does not respond"
 
 
 class PeerWatch:
-    """How one peer usually answers, and whether an answer is due."""
+    """How quickly one peer usually responds, and whether it owes a response."""
 
     __slots__ = ("congested", "look_ns", "mean_ns", "peer", "sent_ns", "spread_ns", "stalled", "waits")
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
-        self.waits = False  # whether a heartbeat is not answered yet
+        self.waits = False  # whether a heartbeat is in flight
         self.sent_ns = 0  # when the last heartbeat was sent
         self.look_ns = 0  # when to look at the peer next
-        self.mean_ns = self.spread_ns = 0  # of the times that the peer took to answer, averaged as in TCP
-        self.congested = False  # whether a long message has held up the heartbeat that is not answered yet
-        self.stalled = False  # whether the peer's disk does not finish a flush
+        self.mean_ns = self.spread_ns = 0  # of the times that the peer took to respond, averaged as in TCP
+        self.congested = False  # whether a long message has held up the heartbeat in flight
+        self.stalled = False  # whether the peer's disk does not finish a sync
 
     def patience_ns(self) -> int:
         """Return how long the peer may be silent before it is suspected."""
         return min(PATIENCE_MAX_NS, max(PATIENCE_MIN_NS, 2 * self.mean_ns + 8 * self.spread_ns))
 
     def silence_ns(self, now_ns: int) -> int:
-        """Return for how long the peer has been silent although a heartbeat waits for its answer; 0 if none waits."""
+        """Return for how long the peer has been silent while a heartbeat is in flight; 0 if none is."""
         return now_ns - max(self.sent_ns, self.peer.heard_ns) if self.waits else 0
 
     def answered(self, took_ns: int) -> None:
-        """Learn from an answer that took *took_ns*."""
+        """Learn from a response that took *took_ns*."""
         if self.mean_ns:
             self.spread_ns += (abs(took_ns - self.mean_ns) - self.spread_ns) // 4
             self.mean_ns += (took_ns - self.mean_ns) // 8
@@ -80,7 +80,7 @@ class PeerWatch:
 
 
 class FailureDetector(BackgroundTask):
-    """Sends and answers heartbeats, and sets `Peer.suspected`. Peers also tell of themselves in their answers."""
+    """Sends and handles heartbeats, and sets `Peer.suspected`. Peers also report on themselves in their responses."""
 
     urgent = True
 
@@ -88,27 +88,27 @@ class FailureDetector(BackgroundTask):
         super().__init__(cluster, runner)
         self._watches: dict[bytes, PeerWatch] = {}
         self._round: deque[PeerWatch] = deque()  # sorted by the time of the next look
-        self._dialled: dict[Connection, int] = {}  # connection on which no hello was answered yet -> when it was opened
-        self._mute: set[bytes] = set()  # peers whose unanswered hello was logged
+        self._dialled: dict[Connection, int] = {}  # connection whose hello has no response yet -> when it was opened
+        self._mute: set[bytes] = set()  # peers whose failure to respond to a hello was logged
         self._ticked_ns = 0
-        self._stalled_since_ns = 0  # when this node first saw its unfinished flush; 0: no flush is unfinished
+        self._stalled_since_ns = 0  # when this node first saw its unfinished sync; 0: no sync is unfinished
 
     def ops(self) -> Ops:
         """See `Component`."""
         return {Op.PING: self._ping}
 
     def dialled(self, connection: Connection) -> None:
-        """A connection to a peer was opened. The peer should answer the hello soon."""
+        """A connection to a peer was opened. The peer should respond to the hello soon."""
         self._dialled[connection] = self.runner.now_ns
 
     def linked(self, peer: Peer) -> None:
-        """A peer has answered this node's hello. It is alive, and gets its first heartbeat with the next tick."""
+        """A peer has responded to this node's hello. It is alive, and gets its first heartbeat with the next tick."""
         self._forget(peer)
         self._mute.discard(peer.id)
         watch = self._watches[peer.id] = PeerWatch(peer)
         self._round.appendleft(watch)
         report = self.cluster.reports.get(peer.id)
-        if report is not None:  # the peer may have started again, and count anew
+        if report is not None:  # the peer may have restarted, which resets its count
             self.cluster.reports[peer.id] = report._replace(sequence=None)
         self._judge(watch, self.runner.now_ns)
 
@@ -117,7 +117,7 @@ class FailureDetector(BackgroundTask):
         pause = now_ns - self._ticked_ns
         if pause > PAUSE_NS:
             for watch in self._watches.values():
-                watch.sent_ns += pause if watch.waits else 0  # while this node was away, no peer could answer it
+                watch.sent_ns += pause if watch.waits else 0  # while this node was away, no response could reach it
         self._ticked_ns = now_ns
         if self._dialled:
             self._hang_up(now_ns)
@@ -143,7 +143,7 @@ class FailureDetector(BackgroundTask):
                 self._send(watch, self.runner.now_ns)
 
     def _hang_up(self, now_ns: int) -> None:
-        """Close connections without an answered hello: a new connection may get through where an old one is stuck."""
+        """Close connections whose hello gets no response: a new one may get through where an old one is stuck."""
         for connection, since_ns in list(self._dialled.items()):
             if connection.lost or connection.closing or connection.peer.link is connection:
                 del self._dialled[connection]
@@ -212,7 +212,7 @@ class FailureDetector(BackgroundTask):
         self.runner.call(watch.peer, Op.PING, [], RESPONSE_MS, done)
 
     def _ping(self, connection: Connection, id: int, _fields: list[Any]) -> None:
-        """Answer a heartbeat with the size of this node's store; tell peers also what their background tasks need."""
+        """Respond to a heartbeat with the size of this node's store. Peers also get what their components need."""
         keys, size = self.cluster.store.usage()
         response: dict[str, object] = {"keys": keys, "bytes": size}
         if connection.role == "peer":

@@ -1,6 +1,7 @@
 """Tells from heartbeats whether a reachable member holds hints for this node.
 
-Such a hint is a write that this node has missed, so it cannot be a settled home yet (`dynafast.core.requests.home_handover`).
+Such a hint is a write that this node has missed. While one may exist, this node cannot become a settled home
+(`dynafast.core.requests.home_handover`).
 """
 
 from typing import Any
@@ -19,7 +20,7 @@ class HintReports(Component):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._holders: set[Peer] = set()  # of hints for this node, by their latest responses
-        self._clear_ns: dict[Peer, int] = {}  # peer -> when the last heartbeat was sent to which it reported none
+        self._clear_ns: dict[Peer, int] = {}  # peer -> when the last heartbeat that found no such hints was sent
         self._hinted_ns = 0  # the last time at which a peer may still have had such hints
 
     def hear(self, peer: Peer, response: dict[str, Any], requested_ns: int) -> None:

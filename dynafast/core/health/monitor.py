@@ -1,7 +1,7 @@
 """Decides whether clients are better off at another node, and which members are slow.
 
 * A node whose store refuses writes keeps its clients, and relays their writes (`relays_writes` in ``relay.pyx``).
-* A node that is busy with requests keeps its clients, and slows them down (`dynafast.core.redis.backpressure`).
+* A node that is busy with requests keeps its clients, and slows them down (``_ext/wire/connection_budget.pxi``).
 * A node with a lasting `Fault` *steps down*: it sends Redis clients elsewhere (`dynafast.core.redis.failover`).
 
 Only a fault of the node's own counts. With two of four nodes down, the other two stay, and serve the keys that they

@@ -9,7 +9,7 @@ from dynafast.protocol import Status
 
 
 class Readiness:
-    """Answers the readiness probe of one node. A supervisor may stop the next node once this one is ready."""
+    """Responds to the readiness probe of one node. A supervisor may stop the next node once this one is ready."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         self._cluster, self._runner = cluster, runner

@@ -10,7 +10,7 @@ the two. These are the rules:
 4. An unverified node whose saved time is far ahead of the cluster's is *ahead*: nobody follows it, and it coordinates
    no requests until ``dynafast reset-clock`` has been run on its data directory.
 
-Reports are late by their trip, so they can only understate a clock, and following them does not speed time up.
+A report takes time to arrive, so it can only understate a clock. Following reports therefore does not speed time up.
 """
 
 from dataclasses import dataclass
@@ -199,7 +199,8 @@ class Timekeeper(BackgroundTask):
     def expired_by(self, margin_ms: int) -> int | None:
         """Return the time by which values have expired at every peer that is connected; None if that is not known.
 
-        *margin_ms* is how long it may take until a peer has heard the time of this node. So long a step does not count.
+        *margin_ms* is how long it may take until a peer has heard the time of this node. A step of the clock does not
+        count until that much time has passed.
         """
         self._check_gap()
         clock, now_ns = self._clock, self.runner.now_ns

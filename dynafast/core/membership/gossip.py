@@ -48,7 +48,7 @@ class Gossip(BackgroundTask):
             self.runner.after_sync(lambda: connection.reply(id, response))
 
     def hurry(self) -> None:
-        """Make the next exchanges quick, since there is news. Further news until the first of them travels with it."""
+        """Make the next exchanges quick, since there is news. News that arrives meanwhile shares the first one."""
         self._quick_left = QUICK_ROUNDS
         self._next_round_ns = min(self._next_round_ns, self._round_ns + QUICK_PERIOD_NS)
 
@@ -64,7 +64,9 @@ class Gossip(BackgroundTask):
                 begin(linked[self.runner.random64() % len(linked)])
 
     def receive(self, message: object) -> dict[str, object]:
-        """Respond to a peer: to a hash whether it matches, to digests what differs, and to entries with an empty map.
+        """Return the response to a peer's gossip message.
+
+        For a hash, it says whether the hash matches. For digests, it says what differs. For entries, it is empty.
 
         Raises:
             PeerProtocolError: the message is malformed.
@@ -86,10 +88,11 @@ class Gossip(BackgroundTask):
         return not _node_ids(removals) <= set(self.cluster.membership.removals())
 
     def check_heard(self, asker: bytes, removals: object) -> None:
-        """Refuse a node that asks for a seat if it has not heard of every removal known here; tell it of the others.
+        """Refuse a node that asks for a seat if it has missed a removal known here, and send it what it has missed.
 
-        A removed node may live on. The asker would count the seats of that node together with the seat that it asks
-        for, while other nodes serve these seats already. No reader would meet such a write quorum.
+        A removed node may still be running. The asker would count the seats of that node together with the seat that it
+        asks for, while other nodes serve these seats already. Such a write quorum need not overlap with any read
+        quorum.
 
         Args:
             asker: the id of the node that asks.
@@ -110,7 +113,7 @@ class Gossip(BackgroundTask):
         raise RefusedError(f"{lacking[0].name} was removed, and the caller does not know that yet", code="view-differs")
 
     def ask_everybody(self, done: Callable[[], None]) -> None:
-        """Exchange entries with all peers that can be reached. Call ``done()`` when each has answered or failed."""
+        """Exchange entries with all peers that can be reached. Call ``done()`` when each has responded or failed."""
         peers = self.cluster.linked_peers()
         left = len(peers)
 
@@ -126,7 +129,7 @@ class Gossip(BackgroundTask):
             done()
 
     def mark_removed(self, entry: Entry, done: Callable[[bool], None]) -> None:
-        """Mark a dead node as removed, for ever. When that is on the disk, go on with `tell_removed` and *done*."""
+        """Mark a dead node as permanently removed. When that is on the disk, call `tell_removed` with *done*."""
         removed = replace(entry, status=Status.REMOVED)
         batch = Batch()
         put_entries(batch, [removed])
@@ -141,8 +144,8 @@ class Gossip(BackgroundTask):
     def tell_removed(self, removed: Entry, done: Callable[[bool], None]) -> None:
         """Tell all members that can be reached of a removal, since this node may be lost next.
 
-        ``done(kept)`` is called when each has answered or has had its time. *kept* says whether more than half of them
-        and this node together have the removal on disk.
+        ``done(kept)`` is called when each has responded or timed out. *kept* says whether the removal is on disk at a
+        majority of the group that these members and this node form.
         """
         members = self.cluster.membership.entries
         peers = [peer for peer in self.cluster.linked_peers() if members[peer.id].member]

@@ -1,18 +1,19 @@
-"""Tells a node from copies of its folder: decides which start of a node may speak for it, and which must end.
+"""Detects copies of a node's data directory: decides which start of a node may speak for it, and which must end.
 
 Every start of a node draws a random incarnation, and remembers the incarnations of earlier starts (`Start`). There are
 three rules:
 
-1. A start whose folder lacks something that its node has told other nodes runs on an old copy. It must end.
-2. A folder is locked while a start uses it, so the next start on the same folder begins after the last one has ended.
-   If a start still answers when a later one calls, the later one runs on a copy. The later one must end, never the
-   earlier one.
+1. If the data directory of a start lacks something that its node has told other nodes, it is an old copy. That start
+   must end.
+2. A data directory is locked while a start uses it, so the next start on the same directory begins after the last one
+   has ended. If a start still responds when a later one calls, the later one runs on a copy. The later one must end,
+   never the earlier one.
 3. A start at a new address first calls at the address of the last start for a while, and tells no other node of itself
    meanwhile: the node may be starting there again just now.
 
-If the node is down for longer, its folder cannot be told from a copy. The one that is started first is the node from
-then on, since it takes writes, and the other one is the old copy. If a network partition lets both take writes, each
-lacks what the other has acknowledged, and both end.
+If the node is down for longer, its data directory cannot be told from a copy. The one that is started first is the node
+from then on, since it takes writes, and the other one is the old copy. If a network partition lets both take writes,
+each lacks what the other has acknowledged, and both end.
 
 May not: decide anything about data, or write except through `ClusterState`.
 """
@@ -29,7 +30,7 @@ from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
 
 TOLD_MAX = 1024  # versions of this node's entry that are remembered
-LISTEN_NS = 2_000_000_000  # a start waits this long for what other nodes know of it, then serves without
+LISTEN_NS = 2_000_000_000  # a start waits this long to hear what other nodes know of it, and then serves anyway
 CALL_NS = 5_000_000_000  # before that, a start at a new address calls at the last one for this long
 CALL_ALONE_NS = 500_000_000  # the same in a cluster of one, where no other node could take a copy for the node
 RESPONSE_MS = 1_000
@@ -41,7 +42,7 @@ class Incarnations(BackgroundTask):
     Attributes:
         last_address: the address of the last start, while this start calls there; None if the address is the same, or
             once this start calls there no more.
-        rival: the address of the other start of this node that has ended this one; empty if none has.
+        rival: the address of another process with this node's identity, if that made this one stop; otherwise empty.
         telling: how many other nodes are being told that this start ends.
     """
 
@@ -52,25 +53,26 @@ class Incarnations(BackgroundTask):
         self.rival = ""
         self.telling = 0
         self._alone = len(cluster.membership.members()) == 1
-        self._until_ns = 0  # when this start goes on although no other node has answered; 0 until the first tick
+        self._until_ns = 0  # when this start stops waiting for other nodes to respond; 0 until the first tick
         self._told: dict[int, Entry] = {own.version: own}  # version -> entry of this start, for the last versions
         self._called: dict[bytes, Start] = {}  # node -> the start of it that has called last
         self._linked: dict[bytes, bytes] = {}  # node -> the incarnation to which this node has a connection
         self._copies: dict[bytes, tuple[bytes, bool]] = {}  # node -> (incarnation on a copy, whether that is certain)
-        # The folder may be an old copy, which must not serve. Only a lone node at its last address serves at once.
+        # The data directory may be an old copy, which must not serve. So only a node that is the sole member, and is
+        # still at its last address, serves at once.
         runner.requests.starting = not self._alone or self.last_address is not None
 
     # ---- the beginning of this start
 
     def tick(self, now_ns: int) -> None:
-        """Serve if no other node has answered for long enough: what this node has is better than nothing."""
+        """Begin to serve once the wait for other nodes is over: what this node has is better than nothing."""
         if self.runner.requests.starting and self._has_waited(now_ns):
             self.runner.requests.starting = False
 
     def heard(self) -> None:
         """Another node has told this one what it knows: serve if all other members have accepted this start.
 
-        One member alone may not know that the folder of this node is an old copy.
+        One member alone may not know that the data directory of this node is an old copy.
         """
         if len(self.cluster.linked_peers()) >= len(self.cluster.members()) - 1:
             self.runner.requests.starting = False
@@ -90,14 +92,14 @@ class Incarnations(BackgroundTask):
         self.keep_listening()
 
     def keep_listening(self) -> None:
-        """Wait `LISTEN_NS` from now on for the answers of other nodes, if there are any."""
+        """Wait `LISTEN_NS` from now on for the responses of other nodes, if there are any."""
         self._until_ns = self.runner.now_ns + (0 if self._alone else LISTEN_NS)
 
     def seal(self) -> None:
-        """End this start in good order: change this node's entry once more, and send it to all peers that answer.
+        """End this start cleanly: change this node's entry once more, and send it to all peers that respond.
 
-        Copies of the folder that were made earlier lack that change. So the peers recognise them while this node is
-        down.
+        Copies of the data directory that were made earlier lack that change. So the peers recognise them while this
+        node is down.
         """
         cluster, runner = self.cluster, self.runner
         try:
@@ -118,7 +120,7 @@ class Incarnations(BackgroundTask):
         runner.after_sync(tell)
 
     def forget(self) -> None:
-        """If this start has ended because its folder is a copy, restore the entry that the folder had before.
+        """If this start has ended because its data directory is a copy, restore the entry that it had before.
 
         Otherwise each further start on the copy would add itself to the earlier starts in the entry. After
         `EARLIER_MAX` of them the copy could not be recognised any more.
@@ -136,10 +138,10 @@ class Incarnations(BackgroundTask):
         self._told.pop(entry.version - TOLD_MAX, None)
 
     def hear(self, entry: Entry) -> None:
-        """A peer has sent an entry of this node. Find out whether a copy of the folder runs, or whether this is one.
+        """A peer has sent an entry of this node. Find out whether either start runs on a copy of the data directory.
 
         The entry may be of this start, of an earlier one, or of a start on a copy. If this start lacks what the entry
-        says, its own folder is the old copy, and it ends.
+        says, its own data directory is the old copy, and it ends.
         """
         own = self.cluster.own
         if self.cluster.ended is not None:
@@ -160,7 +162,7 @@ class Incarnations(BackgroundTask):
         self.cluster.end("stale")
 
     def _outlive(self, entry: Entry) -> None:
-        """Other nodes take a start on a copy of the folder for this node: send a newer entry, which ends the copy."""
+        """Send a newer entry, which ends a start on a copy that other nodes have mistaken for this node."""
         self.runner.trace("node.copied", address=entry.address)
         try:
             self.cluster.change_own(Batch(), generation=entry.generation + 1)
@@ -170,7 +172,7 @@ class Incarnations(BackgroundTask):
     # ---- other nodes
 
     def check_caller(self, fields: dict[Any, Any]) -> bool:
-        """Check the start in the HELLO of a node; return whether it is another one than that of the node's last HELLO.
+        """Check the start in the HELLO of a node; return whether it differs from that in the node's last HELLO.
 
         Raises:
             RequestError: the start may not speak for its node, or not yet.
@@ -195,7 +197,7 @@ class Incarnations(BackgroundTask):
         return id in self._called
 
     def check_response(self, peer: Peer, fields: dict[Any, Any]) -> None:
-        """Check the start in a peer's answer to this node's HELLO. Raises RequestError if it runs on an old copy."""
+        """Check the start in a peer's response to this node's HELLO. Raises RequestError if it is on an old copy."""
         try:
             start = Start.from_wire(fields, 0)
         except PeerProtocolError as error:
@@ -204,7 +206,7 @@ class Incarnations(BackgroundTask):
         self._linked[peer.id] = start.incarnation
 
     def _check_age(self, known: Entry, start: Start) -> None:
-        """Refuse a start whose folder lacks what its node has told other nodes."""
+        """Refuse a start whose data directory lacks what its node has told other nodes."""
         called = self._called.get(known.id)
         if self._is_old(start, known.start) or (called is not None and self._is_old(start, called)):
             raise RefusedError(
@@ -214,7 +216,7 @@ class Incarnations(BackgroundTask):
             )
 
     def _is_old(self, start: Start, known: Start) -> bool:
-        """Return whether a start runs on an old copy of its folder, given that its node has told others *known*."""
+        """Return whether a start runs on an old copy of its data directory, given that other nodes know *known*."""
         return not start.may_speak(known)
 
     def _check_over(self, known: Entry, start: Start) -> None:

@@ -1,6 +1,6 @@
 """The beginning of a node: it creates a cluster, or asks a member to let it into one. Also the HELLO of every node.
 
-``net/start.py`` and ``sim/machines/joining.py`` send the messages of the joining node. `JoinServer` answers.
+``net/start.py`` and ``sim/machines/joining.py`` send the messages of the joining node. `JoinServer` responds.
 May not: connect, or wait.
 """
 
@@ -65,7 +65,7 @@ def asking(
 
 
 def response_in(message: list[Any]) -> dict[str, Any] | None:
-    """Return the answer to the JOIN, or None if *message* is another one. Raises RefusedError for an error answer."""
+    """Return the response to the JOIN, or None for any other *message*. Raises RefusedError for an error response."""
     if message[0] == Op.ERROR and len(message) == 5:
         error = error_for(message[2], message[3], message[4])
         raise RefusedError(str(error), error.details, code=error.code)
@@ -75,7 +75,7 @@ def response_in(message: list[Any]) -> dict[str, Any] | None:
 
 
 def hello_in(message: list[Any]) -> dict[str, Any] | None:
-    """Return the fields of the HELLO with which a node answers a caller, or None if *message* is another one."""
+    """Return the fields of the HELLO with which a node responds to a caller, or None for any other *message*."""
     return message[2] if message[0] == Op.HELLO and len(message) == 3 and isinstance(message[2], dict) else None
 
 
@@ -96,7 +96,7 @@ def inherit(entry: Entry, response: dict[str, Any], *, replace: str | None, give
 
     Args:
         entry: the entry that the node has asked to join with.
-        answer: the response to its JOIN.
+        response: the response to its JOIN.
         replace: the name of the node or host that it replaces, if any.
         given: the settings that the user has chosen, which are kept.
     """
@@ -123,10 +123,10 @@ def _entries_in(response: dict[str, Any]) -> list[Entry]:
 
 
 def enter(store: Store, entry: Entry, response: dict[str, Any]) -> Identity:
-    """Enter the cluster that has let the node of *entry* in. *response* is that to its JOIN.
+    """Enter the cluster that has admitted the node of *entry*. *response* is the response to its JOIN.
 
     Raises:
-        PeerProtocolError: the answer is malformed, or the cluster places keys by another hash function.
+        PeerProtocolError: the response is malformed, or the cluster places keys by another hash function.
     """
     facts, number = ClusterFacts.from_wire(response), response.get("round")
     if not is_uint(number):

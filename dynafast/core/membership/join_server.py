@@ -19,9 +19,9 @@ from dynafast.protocol import Op, is_label
 
 REMEMBER_NS = 600_000_000_000  # how long to remember replaced nodes of which this node may hear only later
 LOOK_NS = 1_000_000_000
-# A member that still has the name of a replaced node is removed after it was away this long. The wait rules out that it
-# is a later node, which has replaced the successor: by then this node would be connected to it, or know that the
-# successor has gone.
+# A member that still has the name of a replaced node is removed once it has been away for this long. The wait is needed
+# because that member could be a newer node, which has replaced the successor in turn. If so, this node would by then be
+# connected to it, or know that the successor has gone.
 AWAY_NS = 3_000_000_000
 RESERVE_NS = 10_000_000_000  # how long a name is kept for a node that was admitted with it, and not heard of yet
 
@@ -29,7 +29,7 @@ _FIXED = ("partitions", "replicas", "r", "w", "hash")
 
 
 class JoinServer(BackgroundTask):
-    """Answers JOIN requests."""
+    """Handles JOIN requests."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -64,7 +64,7 @@ class JoinServer(BackgroundTask):
         self._away_ns = found
 
     def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """JOIN [request] -> the cluster's facts, round number and member entries."""
+        """JOIN [request] -> the cluster's facts, GC epoch and member entries."""
         request = fields[0]
         if not isinstance(request, dict) or not is_label(request.get("name")):
             raise PeerProtocolError("a JOIN must carry a map with the node's name")
@@ -119,7 +119,7 @@ class JoinServer(BackgroundTask):
             self.runner.component(MemberChanges).remove(dead, removed, accept_loss=False, replaced=True)
 
     def _is_only_a_dead_host(self, name: str) -> bool:
-        """Whether no node ever had this name, but a host has, of which no member responds."""
+        """Whether *name* is that of a host on which no member responds, and no node has ever had this name."""
         cluster = self.cluster
         if any(entry.name == name for entry in cluster.membership.entries.values()):
             return False

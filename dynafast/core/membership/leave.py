@@ -1,8 +1,8 @@
 """Empties a node that was told to leave: its seats go to the targets, its hints to other nodes. Then the node ends.
 
-A leaving node is no target any more, so it gives its seats away as usual (`TransferSender`). `HintedHandoff` delivers the hints
-whose target can be reached. This task hands the other hints to another node, which answers after a flush. When nothing
-is left, the node takes no more requests of clients, tells its peers that it has left, and ends.
+A leaving node is no longer a target, so it gives its seats away as usual (`TransferSender`). `HintedHandoff` delivers
+the hints whose target can be reached. This task hands the other hints to another node, which responds after a sync.
+When nothing is left, the node takes no more requests of clients, tells its peers that it has left, and ends.
 
 Until then the departure can be cancelled, which makes the node a target again. To its peers that is like a change of
 weight, so those of earlier releases follow it too. Seats that were given away are taken first, and then move back.
@@ -23,7 +23,7 @@ from dynafast.storage.interface import Batch
 
 LOOK_NS = 100_000_000
 TELL_MS = 2_000
-DRAIN_NS = 5_000_000_000  # requests under way have this long to end; the outcome of those that do not is unknown
+DRAIN_NS = 5_000_000_000  # requests in flight have this long to finish; the outcome of those that do not is unknown
 QUIET_NS = 500_000_000  # the node ends only if it has had no seat and no hint for this long
 
 

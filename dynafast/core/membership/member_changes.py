@@ -1,7 +1,7 @@
 """Changes of the members on request, at any node: a node leaves or stays, a dead node is removed, a weight is set.
 
 Before a node leaves or is removed, the node that handles the request asks all members for a permit. Each member gives
-one permit at a time, and none that can be asked may refuse. How many permits are needed depends on the change:
+one permit at a time. The change fails if any member objects. How many permits are needed depends on the change:
 
 * To leave: more than half of all members.
 * To remove a node: at least half of all members, since the dead node gives no permit to any change.
@@ -9,17 +9,17 @@ one permit at a time, and none that can be asked may refuse. How many permits ar
 
 So two operators who act at once, one with a leave and one with a removal, cannot together leave fewer hosts than
 replicas, whatever their nodes have heard. A permit is remembered on disk. It lapses when its change is seen, or after
-ten seconds. Cancelling a departure needs no permit, since it can only add a host. It returns those of the departure,
-which a member may never have seen.
+ten seconds. Cancelling a departure needs no permit, since it can only add a host. The node returns the permits of the
+cancelled departure, because a member may never have seen that departure, and would keep waiting for it.
 
-A removal is answered once more than half of the members that can be reached have it on disk, since the node that
+A removal is acknowledged once more than half of the members that can be reached have it on disk, since the node that
 handles the request may be lost next.
 
-Requests are normally answered within five seconds, and the work goes on in the background (`TransferReceiver`, `Leave`). An error
-says that nothing was done, except for ``uncertain``: the change was begun, and this node does not know whether it will
-last. For this reason a node passes a change on to the node concerned only if that one has just answered a PING. A
-process that was paused would otherwise find the request when it goes on, long after the administrator was told that the
-node cannot be reached.
+A request normally gets its response within five seconds, and the work continues in the background (`TransferReceiver`,
+`Leave`). An error says that nothing was done, except for ``uncertain``: the change was begun, and this node does not
+know whether it will last. For this reason a node passes a change on to the node concerned only if that one has just
+responded to a PING. A process that was paused would otherwise find the request when it resumes, long after the
+administrator was told that the node cannot be reached.
 """
 
 from collections.abc import Callable, Sequence
@@ -47,11 +47,11 @@ from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
 from dynafast.storage.interface import Batch
 
-PERMIT_MS = 2_000  # a member that has not answered by then gives no permit
+PERMIT_MS = 2_000  # a member that has not responded by then gives no permit
 PING_MS = 1_500
-PASS_ON_MS = 3_000  # for the node concerned, which asks for permits and flushes
+PASS_ON_MS = 3_000  # for the node concerned, which asks for permits and syncs
 PERMIT_NS = 10_000_000_000  # after this a permit lapses
-HEARD_NS = 3_000_000_000  # a peer that has answered within this time counts as alive
+HEARD_NS = 3_000_000_000  # a peer that has responded within this time counts as alive
 LISTED_MAX = 100  # partitions that a refusal lists
 
 Done = Callable[[RequestError | None], None]
@@ -97,8 +97,9 @@ class MemberChanges(BackgroundTask):
         """Return the entry of the node with that name or id (in hex), a member if there is one.
 
         The id is needed when a node was replaced, and is still a member: then two nodes have the name. A former node
-        keeps its name, so that a repeated request does not hit the other nodes of its host. Only workers that have
-        taken its place get the name: then this raises ``unknown-node``, and the client changes the whole host.
+        keeps its name, so that a retried request does not hit the other nodes of its host. The exception is a former
+        node whose place was taken by workers: the name now stands for them. In that case this raises ``unknown-node``,
+        and the client changes the whole host.
         """
         if not is_label(name):
             raise BadRequestError("the name of a node must be 1 to 64 letters, digits, dots, dashes or underscores")
@@ -106,7 +107,7 @@ class MemberChanges(BackgroundTask):
         found = [entry for entry in entries if name in (entry.name, entry.id.hex())]
         on_host = [entry for entry in entries if entry.host == name]
         if not any(entry.member for entry in on_host):
-            found = found or on_host  # so that the departure or removal of a host can be repeated
+            found = found or on_host  # so that the departure or removal of a host can be retried
         else:
             found = [entry for entry in found if entry.member or not _is_succeeded_by_workers(entry, on_host)]
         for entry in sorted(found, key=lambda entry: not entry.member):
@@ -116,13 +117,13 @@ class MemberChanges(BackgroundTask):
     def _already(
         self, name: str, connection: Connection, id: int, result: dict[str, object], again: Callable[[], None]
     ) -> None:
-        """Answer that a node has left or was removed already, unless others know a new node of that name.
+        """Respond that a node has left or was removed already, unless others know a new node of that name.
 
         Args:
             name: the name in the request.
-            connection: where to answer.
+            connection: where to respond.
             id: the id of the request.
-            result: the answer if the node is no member any more.
+            result: the response if the node is no member any more.
             again: handles the request once more, for the new node.
         """
 
@@ -145,7 +146,7 @@ class MemberChanges(BackgroundTask):
         self.runner.component(Gossip).ask_everybody(asked)
 
     def _pass_on(self, entry: Entry, connection: Connection, id: int, op: Op, fields: list[Any]) -> bool:
-        """Pass a request on to the node that it is about, and answer with what that says; False if it is this node."""
+        """Pass a request on to the node that it is about, and relay the response. Return False if it is this node."""
         if entry.id == self.cluster.own.id:
             return False
         if connection.role == "peer":
@@ -275,7 +276,7 @@ class MemberChanges(BackgroundTask):
         self.remove(entry, removed, accept_loss=fields[1])
 
     def remove(self, entry: Entry, done: Done, *, accept_loss: bool, replaced: bool = False) -> None:
-        """Remove a dead node, unless it answers a PING.
+        """Remove a dead node, unless it responds to a PING.
 
         Args:
             entry: the entry of the node.
@@ -348,7 +349,7 @@ class MemberChanges(BackgroundTask):
 
         Only W of N replicas need to have an acknowledged write. So the write can be lost before the last replica is
         removed. A node must stay while another seat of its partitions, that of a node removed earlier, has no new owner
-        yet. It must also stay while this node has damaged records of which it may have intact copies.
+        yet. It must also stay while this node has corrupt records of which that node may have intact copies.
         """
         cluster = self.cluster
         serves = partial(cluster.seats.serves, entry.id)
@@ -397,7 +398,7 @@ class MemberChanges(BackgroundTask):
     # ---- permits
 
     def is_surely_member(self) -> bool:
-        """Return whether more than half of the members have just answered this node.
+        """Return whether more than half of the members have just responded to this node.
 
         If so, this node has not been removed: they would have refused their permits.
         """

@@ -1,10 +1,10 @@
-"""Publish and subscribe for redis clients: brings each message to the subscribers on all nodes, at most once.
+"""Publish and subscribe for Redis clients: brings each message to the subscribers on all nodes, at most once.
 
-The node that is told a message passes it on to every other member. No message is kept or repeated. Redis clients read
-again what they have missed only when they connect anew. So the connections of subscribers are closed wherever messages
-may be lost: when a subscriber does not take them, when a node could not pass one on to this node, and when a node is
-lost that may have had some to pass on. A node that stops cleanly has none left, and says so with GOODBYE. A node that
-only stalls loses none either, as long as its connections last.
+The node that is told a message passes it on to every other member. No message is stored or retried. Redis clients catch
+up on what they have missed only when they reconnect. So the connections of subscribers are closed wherever messages may
+be lost: when a subscriber does not take them, when a node could not pass one on to this node, and when a node is lost
+that may have had some to pass on. A node that stops cleanly has none left, and says so with GOODBYE. A node that only
+stalls loses none either, as long as its connections last.
 
 May not: touch keys.
 """
@@ -168,7 +168,7 @@ class Channels(BackgroundTask):
         return [b"psubscribe" if pattern else b"subscribe", name, connection.subscriptions]
 
     def unsubscribe(self, connection: RespConnection, names: list[bytes], *, pattern: bool) -> tuple[list[Any], ...]:
-        """End subscriptions, or without *names* all of that kind. Return the answers."""
+        """End subscriptions, or without *names* all of that kind. Return the replies."""
         subscribers = self._patterns if pattern else self._channels
         if not names:
             names = [name for name, is_pattern in self._wishes.get(connection, ()) if is_pattern == pattern]
@@ -186,7 +186,10 @@ class Channels(BackgroundTask):
         return tuple(answers) or ([kind, None, connection.subscriptions],)
 
     def close_if(self, has_ended: Callable[[Pass], bool]) -> None:
-        """Disconnect the subscribers that have a subscription whose token has ended, whatever token they have since."""
+        """Disconnect the subscribers that subscribed with a token that has since expired or was revoked.
+
+        This applies even if they have authenticated with another token in the meantime.
+        """
         for connection, wishes in self._wishes.items():
             if any(map(has_ended, filter(None, wishes.values()))):
                 connection.close()

@@ -51,6 +51,7 @@ def still_missing(version: int, epoch: int) -> Words:
     """Return the operation that lets those after it run only if a missing key was not written since WATCH.
 
     *version* is that of the key's tombstone, or 0; *epoch* is the GC epoch when WATCH began. A node of an earlier
-    release replies with an error and goes on, so that only the version 0 of the change protects the transaction.
+    release replies with an error and continues. The transaction is then protected only by the condition of the change
+    that the key has version 0.
     """
     return [STILL_MISSING, b"%d" % version, b"%d" % epoch]

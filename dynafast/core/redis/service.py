@@ -140,7 +140,10 @@ class Redis:
             raise AccessDeniedError("this token is for keys and channels with another prefix", code="forbidden")
 
     def plan(self, connection: RespConnection, words: Words) -> Plan | None:
-        """Begin a command; None: `command` answers it, once all earlier ones are answered. Raises RequestError."""
+        """Begin a command. Raises RequestError.
+
+        Return None if `command` is to handle it instead, once all earlier commands have their replies.
+        """
         session: Session = connection.session
         try:
             row = find(words)
@@ -174,7 +177,7 @@ class Redis:
         return Plan(run_job(session, job), keys)
 
     def command(self, connection: RespConnection, words: Words) -> Reply:
-        """Answer a command for which `plan` has returned None. Raises RequestError."""
+        """Handle a command for which `plan` has returned None. Raises RequestError."""
         row, session = find(words), connection.session
         return shaped(session, row, words, row.handler(session, arguments(row, words)))
 

@@ -118,7 +118,10 @@ class Session:
         return to_ms(self.node.runner.requests.time)
 
     def note_activity(self) -> int:
-        """Return when the client was last seen to send a command. Calling this each second spares commands the work."""
+        """Return when the client was last seen to send a command.
+
+        The node calls this once a second, so that commands need not record the time themselves.
+        """
         if self._commands != self.connection.commands:
             self._commands, self._active_ns = self.connection.commands, self.node.runner.now_ns
         return self._active_ns

@@ -1,4 +1,4 @@
-"""The first phase of a clean stop, and of the end of a leave: the node sends its Redis clients away.
+"""Sends the Redis clients of a node away. A node does this first when it stops cleanly, or finishes leaving.
 
 They go to another node when their connection ends, but not after an error. So the node keeps serving until their
 connections are drained. After that it can get no more messages to publish, and says so to its peers.

@@ -56,12 +56,14 @@ class Survey(NamedTuple):
 
 
 class Run(NamedTuple):
-    """Runs a Lua script. The response is [new (data, collection, end) or None if it wrote nothing, reply].
+    """Runs a Lua script. The response is [new value, reply].
 
-    In the reply, ``{mark: value}`` stands for a `Typed` until it reaches the node.
+    The new value is (data, collection, expiry), or None if the script wrote nothing. In the reply, ``{mark: value}``
+    stands for a `Typed` until it reaches the node.
 
     Attributes:
-        keys: no key, or one, which may be repeated. Its value is *data*, *collection* and *end* as in `Value`.
+        keys: no key, or one, which may be repeated. Its value is *data*, *collection* and *end* (the expiry), as in
+            `Value`.
         mode: ``write``, ``read`` (refuse writes), or ``compile`` (only check the syntax).
         upgraded: whether the script may use collections.
         seed: for commands with random replies.

@@ -34,7 +34,7 @@ class Kind(Enum):
 
     KEY = auto()  # (Value, arguments after the key) -> reply, at the node that coordinates the key
     KEYS = auto()  # (arguments) -> `Spread`
-    SCRIPT = auto()  # (Session, arguments) -> `dynafast.core.redis.scripting.Call`
+    SCRIPT = auto()  # (arguments) -> `dynafast.core.redis.scripting.Call`
     STEPS = auto()  # (Session, arguments) -> `Steps`
     CONTROL = auto()  # (Session, arguments) -> `Plan`; a transaction does not queue it
     NODE = auto()  # (Session, arguments) -> reply

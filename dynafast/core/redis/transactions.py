@@ -30,7 +30,8 @@ def multi(session: Session, _args: Words) -> Plan:
     """Begin a transaction."""
     if session.connection.in_multi:
         return at_once("-ERR MULTI calls can not be nested")
-    # Clients send a transaction in one go. So it begins also where it cannot succeed: otherwise its commands would run.
+    # Clients send a whole transaction without waiting for this reply. So it begins even where it cannot succeed.
+    # Otherwise its commands would run one by one.
     session.connection.in_multi = True
     return at_once("OK")
 

@@ -1,6 +1,6 @@
 """Lets the commands of one node that run scripts on the same key do so one after the other.
 
-At the same time, they would all read the same value, and all but one would have to run again.
+If they ran at the same time, they would all read the same value, and all but one would have to run again.
 """
 
 from collections import OrderedDict, deque
