@@ -613,7 +613,7 @@ cdef class Core:
         return self.settle(settled, None)
 
     cdef int settle(self, list settled, woken) except -1:
-        """Learn from answers, and wake those who wait for them, but for the owner *woken*."""
+        """Learn from responses, and wake those who wait for them, but for the owner *woken*."""
         cdef Ticket ticket
         for ticket in settled:
             if isinstance(ticket.response, Receipted):

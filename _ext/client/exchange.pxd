@@ -1,4 +1,4 @@
-"""One request until its answer, at the level of C. See ``_ext/client/exchange.pyx``."""
+"""One request until its response, at the level of C. See ``_ext/client/exchange.pyx``."""
 
 cimport cython
 

@@ -82,15 +82,15 @@ cdef class Wait:
 
 
 cdef class Steps(Wait):
-    """The base of `Exchange` and `Batch`: what waits several times until it has an answer."""
+    """The base of `Exchange` and `Batch`: what waits several times until it has a response."""
 
     @classmethod
     def __class_getitem__(cls, _answer):
-        """Return the class: the type of the answer is for type checkers alone."""
+        """Return the class: the type of the response is for type checkers alone."""
         return cls
 
     def __iter__(self):
-        """Yield what to wait for, and at last return the answer. If this generator is closed, give up."""
+        """Yield what to wait for, and at last return the response. If this generator is closed, give up."""
         try:
             while not self.proceed():
                 yield self
@@ -103,24 +103,24 @@ cdef class Steps(Wait):
         self.give_up()
 
     cdef bint proceed(self) except -1:
-        """Go on as far as possible. Return whether the answer has come."""
+        """Continue as far as possible. Return whether the response has come."""
         raise NotImplementedError
 
     cdef int give_up(self) except -1:
-        """Drop the answer if it comes. A request that was not handed to a connection yet is never sent."""
+        """Drop the response if it comes. A request that was not handed to a connection yet is never sent."""
         raise NotImplementedError
 
 
 cdef class Exchange(Steps):
-    """Sends a request to one node after the other until one of them answers it.
+    """Sends a request to one node after the other until one of them responds to it.
 
     Args:
         core: what all calls of the client share.
         request: the request. Its option ``degrade`` is for this class, and is not sent.
         deadline: when to give up.
-        owner: who waits for the answer; the core names it in the effect `Wake`.
+        owner: who waits for the response; the core names it in the effect `Wake`.
         key: the nodes that serve this key are asked first; None: any node.
-        effect: whether the request changes something. If so, after an unknown outcome only a success is an answer.
+        effect: whether the request changes something. If so, after an unknown outcome only a success is conclusive.
         only: the address of the only node to ask; None: all nodes may be asked.
         sloppy_range: whether fallbacks may take part in this RANGE, once no replica can serve it without them.
 
@@ -345,7 +345,7 @@ cdef class Exchange(Steps):
         return True
 
     cdef bint judge(self) except -1:
-        """Look at the outcome of one try. Return whether it is the answer; else keep the failure."""
+        """Look at the outcome of one try. Return whether it is the exchange's response; else keep the failure."""
         cdef Ticket ticket = self.ticket
         cdef double took_s = ticket.link.heard_at - self.asked_at
         ticket.link.recall(ticket)
@@ -380,7 +380,7 @@ cdef class Exchange(Steps):
         return False
 
     cdef int refuse(self, error) except -1:
-        """Learn from an error answer. Raise if no other node would answer better."""
+        """Learn from an error response. Raise if no other node would do better."""
         cdef object said = meaning(error.code)
         self.failure = error
         if self.effect and said.unknown:
@@ -446,11 +446,11 @@ cdef class Exchange(Steps):
 cdef class Batch(Steps):
     """Several exchanges at the same time. Their requests travel together where they go to the same node.
 
-    The answer is a list. It has the answer of each exchange, or the error with which the exchange has ended.
+    `response` is a list. It has the response of each exchange, or the error with which the exchange has ended.
 
     Args:
         core: what all calls of the client share.
-        exchanges: the exchanges. An error in the place of one is the answer there.
+        exchanges: the exchanges. An error in the place of one takes the same place in `response`.
     """
 
     def __init__(self, Core core not None, list exchanges not None):
@@ -460,7 +460,7 @@ cdef class Batch(Steps):
         self.left = len(exchanges) - self.exchanges.count(None)
 
     cdef bint is_settled(self) except -1:
-        """Whether the answer of one of the exchanges has come, or is known never to come."""
+        """Whether the response to one of the exchanges has come, or is known never to come."""
         cdef Exchange exchange
         for exchange in self.exchanges:
             if exchange is not None and exchange.is_settled():

@@ -1,12 +1,12 @@
-"""The client's side of one connection, without its socket: hello, request ids, and which answer is for whom.
+"""The client's side of one connection, without its socket: hello, request ids, and which response is for whom.
 
 The duties of the shell around it: call `connected` once the connection is open, send every byte of `output` in order,
 pass what arrives to `receive`, and call `lose` when the connection ends.
 
 A request is *handed* once `output` has returned its first byte. Before that it can be recalled, and surely had no
-effect. After that, only an answer tells its outcome. `output` returns whole frames, so cancelling a call never leaves
-half a frame on the connection. Request ids are never used twice on a connection, so a late answer to a request that was
-given up cannot be taken for another one, and is dropped.
+effect. After that, only a response tells its outcome. `output` returns whole frames, so cancelling a call never leaves
+half a frame on the connection. Request ids are never used twice on a connection, so a late response to a request that
+was given up cannot be taken for another one, and is dropped.
 
 May not: touch a socket, a clock or a random source.
 """
@@ -48,11 +48,11 @@ from dynafast._ext.codec cimport (
 )
 from dynafast._ext.keys cimport item_start
 
-OUTSTANDING_MAX_COUNT = 512  # requests that are handed and have no answer; a node refuses more than 1024
+OUTSTANDING_MAX_COUNT = 512  # requests that are handed and have no response; a node refuses more than 1024
 OUTSTANDING_MAX_BYTES = 32 * 1024 * 1024  # the frames of these requests; no further one is handed above this size
 OUTPUT_SIZE = 256 * 1024  # about what one call of `output` returns, so that a large write does not delay the loop
 BACKLOG_MIN = 16 * 1024  # fewer unacknowledged bytes do not explain why a node is silent
-OVERDUE_S = 5.0  # nodes answer before the deadline; so long after it, no answer is expected any more
+OVERDUE_S = 5.0  # nodes respond before the deadline; so long after it, no response is expected
 
 cdef Py_ssize_t _OUTSTANDING_MAX_COUNT = OUTSTANDING_MAX_COUNT
 cdef Py_ssize_t _OUTSTANDING_MAX_BYTES = OUTSTANDING_MAX_BYTES
@@ -66,11 +66,11 @@ cdef class Ticket:
     Attributes:
         link: the connection that the request was queued on.
         number: the request id.
-        deadline: when the request must be answered.
-        owner: who waits for the answer and must be woken; None: nobody does.
+        deadline: when the response must have come.
+        owner: who waits for the response and must be woken; None: nobody does.
         handed: whether a byte of the request may have reached the node.
-        answer: the answer of the node, once it has come: an `Response` or a RequestError.
-        failure: why no answer will come.
+        response: the node's response, once it has come: a `Response` or a RequestError.
+        failure: why no response will come.
     """
 
     cdef bint is_settled(self) noexcept:
@@ -78,7 +78,7 @@ cdef class Ticket:
 
     @property
     def settled(self):
-        """Whether the answer has come, or is known never to come."""
+        """Whether the response has come, or is known never to come."""
         return self.is_settled()
 
     def hand_to(self, owner):
@@ -136,7 +136,7 @@ cdef class Link:
 
     @property
     def outstanding(self):
-        """The number of requests that are handed to the node and have no answer yet."""
+        """The number of requests that are handed to the node and have no response yet."""
         return len(self.handed)
 
     @property
@@ -162,15 +162,15 @@ cdef class Link:
         return ticket
 
     cpdef bint recall(self, Ticket ticket):
-        """Give up a request and drop its answer. Return whether it was still in the queue, and so is never sent."""
+        """Give up a request and drop its response. Return whether it was still in the queue, and so is never sent."""
         ticket.owner = None
         ticket.request = None
         return bool(self.queue) and self.queue.pop(ticket.number, None) is not None
 
     cpdef ping(self, double now):
-        """Send a PING ahead of all queued requests, to see whether the node still answers.
+        """Send a PING ahead of all queued requests, to see whether the node still responds.
 
-        Nobody waits for the answer itself. When it comes, `heard_at` changes.
+        Nobody waits for the response itself. When it comes, `heard_at` changes.
         """
         if self.state == OPEN:
             self.pinged_at = now
@@ -264,11 +264,11 @@ cdef class Link:
         return 0
 
     cdef int take(self, const uint8_t *data, Py_ssize_t size, double now) except -1:
-        """Handle one message. Answers to gets and puts are read straight from the bytes, all others are decoded."""
+        """Handle one message. Responses to gets and puts are read straight from the bytes; others are decoded."""
         return self.take_response(data, size) or self.take_decoded(self.reader.message(data, size), now)
 
     cdef bint take_response(self, const uint8_t *data, Py_ssize_t size) except -1:
-        """Handle one message if it is the answer to a get or a put; else return False."""
+        """Handle one message if it is the response to a get or a put; else return False."""
         cdef Cursor c
         cdef uint64_t fields, op, number
         cdef Ticket ticket
@@ -298,10 +298,10 @@ cdef class Link:
             raise PeerProtocolError("a response must be [op, id, ...]")
         ticket = self.handed.get(item[1])
         response = read_decoded(item, None if ticket is None else ticket.request)
-        if item[1] == 0:                # the node answers no request, but gives up the connection
+        if item[1] == 0:                # this responds to no request: the node gives up the connection
             if isinstance(response, RequestError) and response.code == "stopping":
                 for ticket in list(self.handed.values()):
-                    self.settle(ticket, response)   # it has not done what it has not answered
+                    self.settle(ticket, response)   # it has executed no request that lacks a response
             if isinstance(response, RequestError):
                 raise response
             raise PeerProtocolError("the node sent a response with id 0 that is not an error")

@@ -1,4 +1,4 @@
-"""Requests of a client and the answers to them, at the level of C. See ``_ext/client/messages.pyx``."""
+"""Requests of a client and the responses to them, at the level of C. See ``_ext/client/messages.pyx``."""
 
 from libc.stdint cimport uint8_t, uint64_t
 

@@ -1,6 +1,6 @@
-"""Encodes the requests of a client and reads the answers (docs/reference/protocol.md).
+"""Encodes the requests of a client and reads the responses (docs/reference/protocol.md).
 
-An answer to a get or a put becomes the result of the call at once. It keeps numbers as they came. What they mean is
+A response to a get or a put becomes the result of the call at once. It keeps numbers as they came. What they mean is
 worked out when somebody looks at it: `dynafast.client.results` derives the public types from `Found` and `Written`.
 
 May not: know connections or nodes.
@@ -52,7 +52,7 @@ cdef class Request:
         fields: the fields of the message between the id and the options.
         options: the request options; None if the operation takes none.
         timed: whether the options also name the time that is left, and the hybrid time.
-        result: the type of the answer: a subclass of `Found` for a get, of `Written` for a put; None: the plain one.
+        result: the type of the response: a subclass of `Found` for a get, of `Written` for a put; None: the plain one.
         resolver: what makes one value of several, for the result of a get.
 
     Attributes:
@@ -114,7 +114,7 @@ cdef class Request:
 
 
 cdef class Response:
-    """What a node has answered, unless it is an error.
+    """A node's response, unless that is an error.
 
     Attributes:
         degraded: the client has lowered the quorums of the request to get this response.
@@ -135,7 +135,7 @@ cdef class Done(Response):
 
 
 cdef class Receipted(Response):
-    """FOUND or WRITTEN: both carry a context, and a receipt that says how many replicas the answer rests on."""
+    """FOUND or WRITTEN: both carry a context, and a receipt that says how many replicas the response rests on."""
 
     cdef bint is_forwarded(self) noexcept:
         """Whether the node that was asked does not serve the key."""
@@ -164,7 +164,7 @@ cdef class Receipted(Response):
 
 
 cdef class Found(Receipted):
-    """The answer to a get.
+    """The response to a get.
 
     Arguments of `_fill`:
         versions: a row for each version, the oldest first: actor, counter, time, write id, value, end.
@@ -199,7 +199,7 @@ cdef class Found(Receipted):
 
 
 cdef class Written(Receipted):
-    """The answer to a put or delete.
+    """The response to a put or delete.
 
     Arguments of `_fill`:
         dot: (actor, counter) of the version written.
@@ -246,7 +246,7 @@ cpdef tuple read_hello(list item):
 
     Raises:
         RequestError: the node refuses the connection.
-        PeerProtocolError: the message is no answer to a hello.
+        PeerProtocolError: the message is not a response to a hello.
     """
     if len(item) == 5 and item[0] == ERROR:
         raise _error(item)
@@ -262,18 +262,18 @@ cpdef tuple read_hello(list item):
     raise PeerProtocolError("the node did not respond to the HELLO")
 
 
-# ---- answers
+# ---- responses
 
 cdef Receipted read_receipted(Cursor *c, uint64_t op, uint64_t fields, Request request):
-    """Return the answer to a get or put, whose fields after the id are the rest of *c*.
+    """Return the response to a get or put, whose fields after the id are the rest of *c*.
 
     Return None if it is none, or if it is encoded in a way that only the general decoder reads.
 
     Args:
         c: where to read.
-        op: the operation of the answer.
-        fields: how many fields the answer has.
-        request: the request; None: nobody waits for the answer any more.
+        op: the operation of the response.
+        fields: how many fields the response has.
+        request: the request; None: nobody waits for the response any more.
     """
     if op == FOUND and fields == 6:
         return _read_found(c, request)
@@ -283,7 +283,7 @@ cdef Receipted read_receipted(Cursor *c, uint64_t op, uint64_t fields, Request r
 
 
 cdef object read_decoded(list item, Request request):
-    """Return the answer in a decoded message, an `Response` or a RequestError; *request* as for `read_receipted`.
+    """Return the `Response` or the RequestError in a decoded message. *request* is as for `read_receipted`.
 
     Raises:
         PeerProtocolError: no correct node sends such a message.

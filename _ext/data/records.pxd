@@ -36,7 +36,7 @@ cdef class Records:
     cdef int bits                   # log2 of partitions
     cdef bytearray modes            # per partition its Mode
     cdef readonly set corrupt_keys  # object keys whose record cannot be read
-    cdef readonly set corrupt_partitions  # partitions of which a range cannot be read
+    cdef readonly set corrupt_partitions    # partitions of which a range cannot be read
     cdef public uint64_t records_read   # by background tasks, since the start
     cdef public bint shared         # other nodes have replicas of these records, and ask for them by digest
     cdef readonly uint64_t boot     # id of this start, as in `Local`

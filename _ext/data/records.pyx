@@ -80,7 +80,8 @@ cdef class Records:
         hot: the cache.
 
     Attributes:
-        corrupt_keys: object keys whose record cannot be read. broken: partitions of which a range cannot be read.
+        corrupt_keys: object keys whose record cannot be read.
+        corrupt_partitions: partitions of which a range cannot be read.
         records_read: how many records background tasks have read from the store.
 
     Every method that reads the store can raise StoreError, and CorruptRecordError for what cannot be read.

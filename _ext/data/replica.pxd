@@ -19,8 +19,8 @@ cdef class Replica(Records):
     cdef bytearray own              # per partition the seats that this node serves, as bits
     cdef bytearray given            # per partition the mode that it has while this node serves no seat of it
     cdef readonly uint64_t epoch
-    cdef uint64_t epoch_written     # the number in the store, at least `round`, which follows once this is on disk
-    cdef readonly dict unsynced     # object key of an atomic key -> `sequence` of the store that a flush must reach
+    cdef uint64_t epoch_written     # the GC epoch in the store, at least `epoch`, which follows once this is on disk
+    cdef readonly dict unsynced     # object key of an atomic key -> `sequence` of the store that a sync must reach
     cdef readonly uint64_t outdated     # how often a record with an expiring value has been replaced
     cdef readonly uint64_t lowered      # how often a write has lowered the highest rank or floor of its key
     cdef int keep(

@@ -95,9 +95,10 @@ cdef class Replica(Records):
         piece_keys: see `Pieces`.
 
     Attributes:
-        round: the number of the last agreed round that this node took part in; frames that carry versions carry it.
+        epoch: the GC epoch, which is that of the last GC that this node took part in. Frames that carry versions
+            carry it too.
         lowered: how often a write has lowered the highest rank or floor of its key. No writer of this release may.
-        unsynced: the atomic keys whose record a flush does not cover yet. Nobody may be told what is in it.
+        unsynced: the atomic keys whose record a sync does not cover yet. Nobody may be told what is in it.
 
     Every method that reads or writes the store can raise StoreError, and CorruptRecordError for what cannot be read.
     """
@@ -232,7 +233,7 @@ cdef class Replica(Records):
         return gone_at(record.last) <= self.gc.over
 
     cdef bint was_reaped(self, bytes object_key, Record record) except -1:
-        """Whether an agreed round took away exactly this record: then its sender has not heard of that round yet."""
+        """Whether GC has taken away exactly this record: then its sender has not heard of that collection yet."""
         if not self.gc.reaped:
             return False
         known = self.gc.reaped.get(object_key)
@@ -357,7 +358,7 @@ cdef class Replica(Records):
     # ---- the GC epoch
 
     def write_epoch(self, uint64_t number):
-        """Write *number* as the round number to the store; call `take_epoch` once it is on disk."""
+        """Write *number* as the GC epoch to the store; call `take_epoch` once it is on disk."""
         if number > self.epoch_written:
             batch = Batch(frees_space=True)     # or one full disk would stop all GC
             batch.put(_META, _EPOCH, (<object>number).to_bytes(8, "big"))
@@ -365,13 +366,13 @@ cdef class Replica(Records):
             self.epoch_written = number
 
     def take_epoch(self, uint64_t number):
-        """Use *number*, which `write_epoch` wrote, from now on: frames with a lower round number are refused."""
+        """Use *number*, which `write_epoch` wrote, from now on: frames with an earlier GC epoch are refused."""
         if number > self.epoch_written:     # after a restart this node would accept frames that it has refused
             raise InvariantViolation(f"GC epoch {number} is used before it is written")
         if number > self.epoch:
             self.epoch = number
 
     def raise_epoch(self, uint64_t number):
-        """Write and use *number* as the round number at once; it is durable with the next flush."""
+        """Write and use *number* as the GC epoch at once; it is durable after the next sync."""
         self.write_epoch(number)
         self.take_epoch(number)

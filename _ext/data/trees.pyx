@@ -474,7 +474,7 @@ cdef class Trees:
             self.scrub_rollbacks = self.journal.rollbacks
         try:
             page = self.records.readable(partition, self.scrub_cursor, end, limit)
-        except CorruptRecordError:          # the partition is in `broken`, and will be pulled again
+        except CorruptRecordError:          # the partition is in `corrupt_partitions`, and will be pulled again
             self.scrubbed = -1
             return True
         if page:

@@ -1,7 +1,7 @@
-"""The load generator's loop: drives many connections of one process, times each request and checks each answer.
+"""The load generator's loop: drives many connections of one process, times each request and checks each response.
 
 There are two kinds of load. Closed: a fixed number of requests is always in flight, and each is timed from when it is
-sent. Open: requests are due at given times, whether answers come or not, and are timed from when they were due. If no
+sent. Open: requests are due at given times, whether responses come or not, and are timed from when they were due. If no
 connection is free then, the request waits, and the time that it waits counts.
 
 A *routed* load treats a cluster as the client does. It sends each request to the first replica of its key that is up,
@@ -269,7 +269,7 @@ cdef class LoadDriver(Links):
             self.loop(min(until_ns, clock() + 10_000_000), sending=False, stopping=False)
 
     def run(self, int64_t until_ns):
-        """Send and receive until *until_ns*, or until all requests up to the limit are answered: then return True."""
+        """Send and receive until *until_ns*, or until all requests up to the limit have responses: then return True."""
         self.loop(until_ns, sending=True, stopping=True)
         return self.remaining == 0 and not self.in_flight
 
@@ -329,7 +329,7 @@ cdef class LoadDriver(Links):
         return 0
 
     cdef void wait_until(self, int64_t limit, int64_t now, bint sending) noexcept:
-        """Set the timer for the next thing to do even if no answer comes: *limit*, or a request that is due before."""
+        """Set the timer for the next thing to do even if no response comes: *limit*, or a request due before that."""
         cdef itimerspec at
         cdef int64_t when = limit
         if sending and self.due_ns < when and self.can_send():
@@ -570,7 +570,7 @@ cdef class LoadDriver(Links):
                 return index
         return WAITING
 
-    # ---- answers
+    # ---- responses
 
     cdef void arrived(self, int index) noexcept:
         cdef Conn *conn = &self.conns[index]
@@ -600,7 +600,7 @@ cdef class LoadDriver(Links):
             conn.wire.input.start = conn.wire.input.end = 0
 
     cdef bint answered(self, int index, Reply *response, int64_t now) noexcept:
-        """Settle the request that an answer belongs to; False if there is none."""
+        """Settle the request that a response belongs to; False if there is none."""
         cdef Conn *conn = &self.conns[index]
         cdef Slot *slot
         if response.id < 0:

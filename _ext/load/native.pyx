@@ -1,6 +1,6 @@
 """The load generator's codec of dynafast's own protocol (docs/reference/protocol.md).
 
-It writes the requests that a load needs, and reads the answers to them. It does not read answers in parts or with
+It writes the requests that a load needs, and reads the responses to them. It does not read responses in parts or with
 indefinite lengths, which a node may send: the request then counts as failed.
 """
 
@@ -224,7 +224,7 @@ cdef int take_context(Cursor *cursor, Reply *response) noexcept nogil:
 
 
 cdef int take_found(Cursor *cursor, Reply *response) noexcept nogil:
-    """Take the versions and the context; the answer's value is that of the latest version."""
+    """Take the versions and the context; the response's value is that of the latest version."""
     cdef uint64_t versions = 0, fields = 0, actor = 0, counter = 0, time = 0, latest = 0, expiry = 0
     cdef const uint8_t *data = NULL
     cdef size_t size = 0
@@ -319,7 +319,7 @@ cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
     buffer.start += 4 + size
     if take(&cursor, ARRAY, &fields) or fields < 2 or take(&cursor, UINT, &op) or take(&cursor, UINT, &id):
         return -1
-    if id == 0:  # the answer to HELLO, or an error that ends the connection
+    if id == 0:  # the response to HELLO, or an error that ends the connection
         response.kind = CONTROL
         return -1 if op else 1
     response.id = <int64_t>id - 1

@@ -83,8 +83,8 @@ cdef struct Codec:
     Greet greet
     Get get
     Store put
-    Next next  # takes one answer from the input and returns 1; 0: no whole answer is there yet
-    bint ordered  # answers come in the order of the requests, without ids
+    Next next  # takes one response from the input and returns 1; 0: no whole response is there yet
+    bint ordered  # responses come in the order of the requests, without ids
 
 
 cdef inline object wrap_codec(Codec *codec):

@@ -4,10 +4,10 @@ An agreement asks the seats for a promise (PREPARE), applies all waiting changes
 returned, and has a majority accept the result (ACCEPT). The promise outlasts it, so later changes skip PREPARE until
 another node leads or a GC epoch begins. Every attempt starts at `Agreement.advance`, and each step is a new object:
 
-    step       waits for                            on success                   if outbid
-    Prepare    the promises of a majority           Accept                       Pause
-    Accept     the votes of a majority              the requests get responses   Pause
-    Pause      a timer, or a nearby rival's ACCEPT  the next attempt
+    step             waits for                            on success                   if outbid
+    Prepare          the promises of a majority           Accept                       AgreementPause
+    Accept           the votes of a majority              the requests get responses   AgreementPause
+    AgreementPause   a timer, or a nearby rival's ACCEPT  the next attempt
 
 If no majority can respond, every request gets an error. There are two shortcuts:
 

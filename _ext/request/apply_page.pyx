@@ -175,7 +175,7 @@ def without_values(Record record not None):
 
 
 cdef Record _next_record(const Writer *writer, State *state, Record held, bint ranks_once):
-    """Return the record that replaces *held*, as `loaded.new_record` does. Its values point into the page."""
+    """Return the record that replaces *held*, as `apply_state.new_record` does. Its values point into the page."""
     cdef Record record = held
     cdef Version version
     cdef Value value
@@ -325,7 +325,7 @@ cdef class PageBatch:
             return None
         if injected("page-reuses-version"): keeps_versions = True
         if not keeps_versions and not register.version and state.version <= epoch:
-            state.version = 0               # see `loaded.without_used_version`
+            state.version = 0               # see `apply_state.without_used_version`
         value.expiry = 0
         if is_live(&state, self.writer.time) and read_value(&state.values, &value):
             data = PyBytes_FromStringAndSize(<const char *>value.data, value.size)

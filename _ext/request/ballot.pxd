@@ -19,10 +19,10 @@ cdef class OwnVote(NodeOperation):
 
 
 cdef class Ballot(Quorum):
-    cdef list records               # per slot the record that the node had; None: no answer yet
-    cdef uint64_t epoch             # the round number under which this asks
+    cdef list records               # per slot the record that the node had; None: no response yet
+    cdef uint64_t epoch             # the GC epoch under which this asks
     cdef uint64_t told_ballot       # the highest ballot for which a node has refused a lower one
-    cdef uint64_t told_epoch        # the highest round number that a node has told
+    cdef uint64_t told_epoch        # the highest GC epoch that a node has reported
     cdef int64_t read_ns            # when the record last came from the disk
     cdef int open(self, RequestTable table, bytes object_key, int64_t deadline_ns) except -1
     cdef bint is_open(self) noexcept
@@ -38,9 +38,9 @@ cdef class ChangeRequest(NodeOperation):
     cdef Change change
     cdef bint only_copy             # it came without a time, so no other copy of it exists
     cdef bint may_follow            # this node may relay it to another leader
-    cdef bint over                  # it was answered
+    cdef bint over                  # it has had its response
     cdef ChangeOutcome outcome
-    cdef Register register          # whose version and end the answer tells
+    cdef Register register          # whose version and expiry the response reports
     cdef int64_t started_ns
     cdef NodeOperation awaited      # a read or an agreement; None: only for this node's store
     cdef list earlier               # the timeline of the read in one trip that came before; None: it was short

@@ -114,7 +114,7 @@ cdef class Ballot(Quorum):
         return 0
 
     cdef OwnVote own_vote(self):
-        """Return the vote of this node. It has yet to be given its record, and must wait for a flush."""
+        """Return the vote of this node. It has yet to be given its record, and must wait for a sync."""
         cdef OwnVote vote = OwnVote.__new__(OwnVote)
         vote.table = self.table
         vote.ballot = self
@@ -159,7 +159,7 @@ cdef class Ballot(Quorum):
 
 
 cdef class OwnVote(NodeOperation):
-    """The vote of the coordinator's own node. It counts once a flush covers the record."""
+    """The vote of the coordinator's own node. It counts once a sync covers the record."""
 
     cdef int accepted(self) except -1:
         if self.ballot.is_open():
@@ -184,7 +184,7 @@ cdef class ChangeRequest(NodeOperation):
     """A client that waits for the outcome of its change, or of its read."""
 
     cdef int deliver(self, Register register) except -1:
-        """Answer with the result, and the version and the end that *register* has."""
+        """Respond with the result, and with the version and the expiry that *register* has."""
         cdef Py_ssize_t size
         if self.outcome.code is not None:
             return self.refuse(self.outcome.code, _PROBLEMS[self.outcome.code])
@@ -227,7 +227,7 @@ cdef class ChangeRequest(NodeOperation):
         return later.start()
 
     cdef bint end(self) except -1:
-        """End the request; return whether somebody waits for an answer."""
+        """End the request; return whether somebody waits for a response."""
         cdef bint first = not self.over
         self.over = True
         self.awaited = None
@@ -248,7 +248,7 @@ cdef class ChangeRequest(NodeOperation):
         return 0
 
     cdef int give_up(self, str code, str message) except -1:
-        """Answer with an error after which nothing was done, or say that nobody knows."""
+        """Respond with an error after which nothing was done, or say that nobody knows."""
         if is_tried(self.change):
             return self.refuse("uncertain", f"the change may or may not have been applied: {message}")
         return self.refuse(code, message)

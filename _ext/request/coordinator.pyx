@@ -89,8 +89,8 @@ cdef class Coordinator(RequestTable):
 
     Args:
         node: has ``peers``, which maps node ids to `Peer` objects, and two methods. ``amnesia(key)`` is called
-            when a client knows a dot of this node that the node does not know; ``follow_round(number)`` to take over
-            the round number of a peer.
+            when a client knows a dot of this node that the node does not know; ``follow_epoch(number)`` to take over
+            the GC epoch of a peer.
         store: a `dynafast.storage.interface.Store`.
         replica: what this node keeps in *store*.
         view: which nodes serve each partition.
@@ -99,7 +99,7 @@ cdef class Coordinator(RequestTable):
         boot: a random number, new at every start (the actor rule).
         random64: returns a random integer in 0..2**64-1.
         read_quorum, write_quorum: R and W for requests that do not give them.
-        group: whether to acknowledge writes only after a flush (durability ``group``).
+        group: whether to acknowledge writes only after a sync (durability ``group``).
         commands: runs the commands of Redis clients on an atomic key: the *function* of a `Change`.
         clock: the clock of this node.
     """
@@ -370,7 +370,7 @@ cdef class Coordinator(RequestTable):
 
     @property
     def sync_wanted(self):
-        """Whether an answer waits for a flush."""
+        """Whether a response waits for a sync."""
         return self.awaits_sync()
 
     cdef bint awaits_sync(self) noexcept:
@@ -558,7 +558,7 @@ cdef class Call(NodeOperation):
 
 
 cdef class AfterSync(Operation):
-    """A step of a background task that waits for a flush; ``done()`` is called then."""
+    """A step of a background task that waits for a sync; ``done()`` is called then."""
 
     cdef object done
 

@@ -80,7 +80,7 @@ cdef class DotIssuer:
     cdef bint is_late(self, const Options *options) noexcept:
         """Whether a put comes too late to take effect, since what it replaces, or what replaced it, may be forgotten.
 
-        That is so if it was first sent before the last agreed round, or longer ago than `last_of` allows.
+        That is so if it was first sent before the present GC epoch, or longer ago than `last_of` allows.
         """
         cdef uint64_t age = max_age(options.ttl_ms), now = self.table.clock.now()
         cdef uint64_t floor = self.table.clock.floor(self.table.replica.epoch)
@@ -153,7 +153,7 @@ cdef class DotIssuer:
         return record
 
     cdef int _retry_dot(self, Version *version, Record seen, uint64_t sent) except -1:
-        """Give a repeated write its dot and time. They follow from the write alone, so every node gives it the same."""
+        """Give a retried write its dot and time. They follow from the write alone, so every node gives it the same."""
         version.actor, version.counter, version.time = write_name(version.id), 1, sent
         if seen.covers(version.actor, 1):
             raise BadContextError("invalid context: it already covers this write")

@@ -24,7 +24,7 @@ cdef class Get(Quorum):
     cdef Record found               # all answers merged
     cdef Record asked_with          # this node's record, whose digest the other replicas get; None: no digest
     cdef uint64_t digest            # of `asked_with`; 0: none
-    cdef uint64_t epoch             # the least round number of the merged records
+    cdef uint64_t epoch             # the earliest GC epoch of the merged records
     cdef uint64_t least_epoch       # a replica that sends a record from an earlier GC epoch counts as failed
     cdef bint spread                # the other replicas have been asked
     cdef bint newest                # see `Options`

@@ -184,7 +184,7 @@ cdef class Get(Quorum):
             if record is None:
                 table.backlog.check_deferred(0)
         except StoreError:
-            self.slots[mine].state = FAILED  # an unreadable record is no answer, never "not found"
+            self.slots[mine].state = FAILED  # an unreadable record is a failure, never "not found"
         else:
             if record is not None:
                 size = record.value_bytes()
@@ -339,7 +339,7 @@ cdef class Get(Quorum):
         slot.stated = <uint8_t>seats
         slot.kept = slot.target >= 0
         if seats == 0 and slot.target < 0:
-            slot.state = FAILED             # it has no seat any more: its record is merged, its answer does not count
+            slot.state = FAILED             # it has lost its seat: its record is merged, but its response does not count
             self.reroute()
         if self.slots[place].digest != self.digest:
             self.ask_spares()               # they may need repair too
@@ -439,7 +439,7 @@ cdef class Get(Quorum):
             return 0
         if injected("skip-repair"): return 0
         if table.replica.was_reaped(self.object_key, self.found):
-            return 0                        # an agreed round deleted the record; its leader tells the other replicas
+            return 0                        # GC has deleted the record; the leader of that GC tells the other replicas
         digest = self.found.hash()
         for i in range(self.count):
             if self.slots[i].state != DONE or not self.slots[i].stated or self.slots[i].digest == digest:

@@ -231,7 +231,7 @@ cdef class AtomicRead(Ballot):
         return 0 if waits or self.ask_the_rest() else self.join()
 
     cdef int settled(self, Record record) except -1:
-        """Answer with the record that a majority has, unless it is only half agreed on, or its value has ended."""
+        """Respond with the record that a majority has, unless it is only half agreed on, or its value has expired."""
         cdef uint64_t now = self.table.clock.now()
         cdef Register register = readable(record, now)
         if register is None:

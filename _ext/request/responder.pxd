@@ -11,7 +11,7 @@ cdef class Acknowledgement(NodeOperation):
     cdef uint64_t peer_id
     cdef uint8_t seats
     cdef bint kept
-    cdef bint sync                  # whether it must wait for a flush
+    cdef bint sync                  # whether it must wait for a sync
     cdef object owners              # the nodes that serve the partition, as [id, seats]; or None
     cdef bytes record               # the merged record, encoded, for a put with `overwrite`; or None
     cdef int send(self, bint synced) except -1

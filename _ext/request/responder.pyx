@@ -197,7 +197,7 @@ cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Rec
 
 
 cdef class Acknowledgement(NodeOperation):
-    """A replica's answer to STORE. It waits until the store has accepted the write, and for a flush if it needs one."""
+    """A replica's response to STORE. It waits until the store has accepted the write, and for a sync if necessary."""
 
     cdef int accepted(self) except -1:
         if self.sync:
@@ -235,7 +235,7 @@ cdef class Acknowledgement(NodeOperation):
 
 
 cdef class RecordResponse(NodeOperation):
-    """An answer to another node that shows a record, and waits for the flush of that record."""
+    """A response to another node that shows a record. It waits until that record is synced."""
 
     cdef int accepted(self) except -1:
         if injected("vote-before-flush"): return self.covered()
@@ -250,7 +250,7 @@ cdef class RecordResponse(NodeOperation):
 
 
 cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition):
-    """Return an answer that shows a record, which the caller fills in as `held`."""
+    """Return a response that shows a record, which the caller fills in as `held`."""
     cdef RecordResponse response = RecordResponse.__new__(RecordResponse)
     response.table = table
     response.peer = conn
@@ -263,7 +263,7 @@ cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id
 cdef int _send_fetched(
     RequestTable table, Connection conn, uint64_t id, uint8_t seats, uint64_t epoch, Record record, bint same
 ) except -1:
-    """Answer with FETCHED. *same*: the other node has the same record."""
+    """Respond with FETCHED. *same*: the other node has the same record."""
     cdef Buffer out = table.scratch
     out.size = 0
     put_head(out, ARRAY, 5)
@@ -279,7 +279,7 @@ cdef int _send_fetched(
         put_record(out, record)
     conn.settle()
     conn.send_message(id, out.data, out.size)
-    return out.drop(out.size)               # frees the memory of a large answer
+    return out.drop(out.size)               # frees the memory of a large response
 
 
 cdef class DeferredFetch(Deferred):

@@ -26,8 +26,8 @@ cdef enum:
 
 cdef class Operation(Outcome):      # `Quorum` must be an Outcome as well, and a Cython class has only one base
     cdef uint64_t rid
-    cdef uint64_t sequence          # of the store: this waits for a flush that covers it
-    cdef bint is_synced             # such a flush has ended; only `GroupCommit` sets this
+    cdef uint64_t sequence          # of the store: this waits for a sync that covers it
+    cdef bint is_synced             # such a sync has ended; only `GroupCommit` sets this
     cdef int64_t deadline_ns
     cdef bytes object_key
     cdef Record held                # of a vote or a response: the record that this node had

@@ -8,7 +8,7 @@ cdef class Deferred(NodeOperation):
     """A request that begins once the record of its key has been read, or has room. Nothing of it has been done yet.
 
     If its connection closes before that, the request never begins, like input that was never read: a write that another
-    node sent before an agreed round must not take effect after it.
+    node sent before a GC epoch began must not take effect in that epoch.
     """
 
     cdef int arrived(self, object error) except -1:

@@ -27,7 +27,7 @@ cdef class Operation:
         return 0
 
     cdef int covered(self) except -1:
-        """The flush that this waited for has ended."""
+        """The sync that this waited for has ended."""
         return 0
 
     cdef int accepted(self) except -1:

@@ -80,7 +80,7 @@ cdef class Connection(MemoryAccount):
     ``node`` has a method for each rare event:
 
     * ``hello(connection, fields)`` returns the fields of the response, or raises RequestError.
-    * ``answer_request(connection, op, id, fields)`` handles a request that has no compiled parser.
+    * ``handle_request(connection, op, id, fields)`` handles a request that has no compiled parser.
     * ``linked(connection, fields)`` or ``refused(connection, code, message, details)`` gets the response to this
       node's own HELLO.
     * ``progressed(connection)`` gets a peer's notice that more of a long request has arrived there.

@@ -21,7 +21,7 @@ cdef class Listener(Watched):
 
 
 cdef class SyncEnd(Watched):
-    """A descriptor that is readable once a flush has ended."""
+    """A descriptor that is readable once a sync has ended."""
     cdef object done
 
 
@@ -54,8 +54,8 @@ cdef class Reactor:
     cdef Handler handler
     cdef int epoll
     cdef object syncer
-    cdef bint syncing               # a flush is under way
-    cdef int64_t held_ns            # since when a flush or reads are wanted and put off; 0: they are not
+    cdef bint syncing               # a sync is in flight
+    cdef int64_t held_ns            # since when a sync or reads are wanted and put off; 0: they are not
     cdef uint8_t *input             # owned; freed in __dealloc__
     cdef dict channels              # connection -> Channel
     cdef Py_ssize_t most            # connections that clients may open

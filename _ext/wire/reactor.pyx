@@ -99,7 +99,7 @@ cdef enum:
     ACCEPTS = 64                    # new connections of one wake-up, for each listener
     LARGE_BYTES = 8 * 1024 * 1024   # of large values that one wake-up handles
     HURRY_NS = 1_000_000            # the longest turn while another task waits for something
-    HOLD_NS = 1_000_000             # while requests keep arriving, a flush and reads wait this long to cover more
+    HOLD_NS = 1_000_000             # while requests keep arriving, a sync and reads wait this long to cover more
 
 __all__ = ["Reactor"]
 
@@ -334,7 +334,7 @@ cdef class Reactor:
     """All connections of a node.
 
     Args:
-        handler: the node's request path. The reactor tells it the time, and asks what to send and whether to flush.
+        handler: the node's request path. The reactor tells it the time, and asks what to send and whether to sync.
         most: how many connections clients may open.
         reserved: how many more the node takes, which may turn out to be from peers.
         syncer: a `dynafast.storage.syncer.Syncer`; the caller closes it.
@@ -454,7 +454,7 @@ cdef class Reactor:
             elif count <= 0 and not (wait_ms and (self.delayed or self.handler.awaits_gap())):
                 if wait_ms:
                     return wait_ms >= patience_ms or self.now_ns < begun    # else only the limit has ended the wait
-                self.hand_over()            # all requests that have arrived so far share one flush and one read
+                self.hand_over()            # all requests that have arrived so far share one sync and one read
                 if self.patient:
                     wait_ms = self.gap_ms if self.delayed or self.handler.awaits_gap() else patience_ms
                 if wait_ms == 0:
@@ -490,7 +490,7 @@ cdef class Reactor:
                 wait_ms = 0 if self.handler.budget.has_work() else patience_ms
 
     def pump(self):
-        """Send what the core has produced outside of `turn`, and begin the flush and the reads that are awaited."""
+        """Send what the core has produced outside of `turn`, and begin the sync and the reads that are awaited."""
         if self.delayed:
             self.end_delays(_time_ns(CLOCK_BOOTTIME))
         if not self.interrupted:            # else the next turn does it, after the requests that have come meanwhile
@@ -509,7 +509,7 @@ cdef class Reactor:
             channel.push()
 
     def sync(self):
-        """Begin a flush, unless one is under way."""
+        """Begin a sync, unless one is in flight."""
         if not self.syncing:
             self.syncing = True
             self.syncer.begin()
@@ -599,7 +599,7 @@ cdef class Reactor:
         if self.gap_ns == 0 and self.handler.awaits_gap():
             self.gap_ns = now_ns
         if self.syncing:
-            self.syncer.accepted()          # if the flush has not really begun yet, it covers the new writes too
+            self.syncer.accepted()          # if the sync has not really begun yet, it covers the new writes too
         return 0
 
     cdef int end_delays(self, int64_t now_ns) except -1:
@@ -613,7 +613,7 @@ cdef class Reactor:
         return 0
 
     cdef int end_gap(self) except -1:
-        """Let long work go on if requests have had their time."""
+        """Run the next slice of long work if requests have had their time."""
         if self.gap_ns and (self.eager or _time_ns(CLOCK_BOOTTIME) - self.gap_ns >= self.gap_ms * <int64_t>1_000_000):
             self.send_all()                 # responses that are ready do not wait for it
             if self.handler.awaits_sync():

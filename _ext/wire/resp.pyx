@@ -334,7 +334,7 @@ cdef class RespConnection(Connection):
         self.touch()
 
     def continue_command(self, uint64_t id, response):
-        """Respond to a step that was a request to the node."""
+        """Continue a command with the *response* to a step that was a request to the node."""
         if not self.lost:
             self.settle()
             _on_step_response(self, id, response)

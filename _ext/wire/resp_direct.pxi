@@ -168,7 +168,7 @@ cdef int _begin_batch(RespConnection conn, Direct direct) except -1:
 
 
 cdef bint _continue_batch(RespConnection conn) except -1:
-    """Send the requests of the present batch as far as the connection's limits allow; return whether all are sent."""
+    """Send the present `MultiKeyCommand`'s requests within the connection's limits; return whether all are sent."""
     cdef MultiKeyCommand batch = conn.batch
     cdef Direct direct = batch.direct
     cdef Py_ssize_t i

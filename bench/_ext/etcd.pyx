@@ -66,7 +66,7 @@ cdef void number(Buffer *out, uint32_t value) noexcept nogil:
 
 
 cdef int begin(Wire *wire, int64_t mark, const uint8_t *block, size_t block_size, size_t size) noexcept nogil:
-    """Write everything of a call except the message itself, which has *size* bytes. *mark* is kept for the answer."""
+    """Write everything of a call except the message itself, which has *size* bytes. *mark* is kept for the response."""
     cdef int64_t *slot = wire.slots + ((wire.stream >> 1) & (STREAMS - 1))
     cdef Buffer *out = &wire.output
     if slot[0] >= 0 or wire.window < <int64_t>size + 5 or reserve(out, 64 + block_size + size):

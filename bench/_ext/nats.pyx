@@ -1,6 +1,6 @@
 """The load generator's codec of NATS, for a JetStream key-value bucket: acknowledged puts and direct gets.
 
-Each request names a subject for its answer, which ends in the number of the request's slot.
+Each request names a subject for its response, which ends in the number of the request's slot.
 """
 
 from libc.stdint cimport int64_t, uint8_t
@@ -131,8 +131,8 @@ cdef void read_message(
 ) noexcept nogil:
     """Read the body of a message.
 
-    A message with a head answers a get; a status in the head means that there is no value. A message without a head
-    acknowledges a put.
+    A message with a head responds to a get; a status in the head means that there is no value. A message without a
+    head acknowledges a put.
     """
     if not headed:
         response.kind = STORED

@@ -46,7 +46,7 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
 
 
 cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
-    """Take one answer. If a WAIT follows each SET, its answer counts for both, and an error ends the connection."""
+    """Take one response. If a WAIT follows each SET, its response counts for both, and an error ends the connection."""
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
     cdef const uint8_t *end = buffer.data + buffer.end

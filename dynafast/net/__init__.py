@@ -1,1 +1,1 @@
-"""The process around the core of a node, on trio: sockets, timers, flushes, signals, and the supervisor of workers."""
+"""The process around the core of a node, on trio: sockets, timers, syncs, signals, and the supervisor of workers."""

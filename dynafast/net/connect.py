@@ -1,4 +1,4 @@
-"""Connects to another node, with TLS if this node has keys. May not: send a request."""
+"""Connects to another node, with TLS if this node has certificates. May not: send a request."""
 
 import os
 from functools import partial
@@ -19,7 +19,7 @@ async def connect(
     """Return an open connection to a node, and its TLS; None: it is plain.
 
     *silence_s* limits each round trip, not their sum, and does not include the lookup of a host name.
-    While a cluster changes to keys, a node that has none yet is spoken to in plain.
+    While a cluster changes to TLS, the connection to a node that has no certificate yet is plain.
 
     Raises:
         OSError: the node was not reached, or it is none of this cluster. The message says why.

@@ -285,7 +285,7 @@ class _Server:
             self._ticks.wake()
 
     def _read_keys(self) -> None:
-        """Use new certificates, and the present list of what was withdrawn. Open connections go on."""
+        """Use new certificates, and the present list of what was revoked. Open connections continue."""
         if self._keys is None:
             return
         try:
@@ -298,7 +298,7 @@ class _Server:
             log.info("keys.read", days=days, cas=self._keys.ca_count)
 
     def _encrypted(self, make: Make) -> Make:
-        """Let the connections that *make* returns speak TLS, if this node has keys."""
+        """Let the connections that *make* returns speak TLS, if this node has certificates."""
         keys = self._keys
         if keys is None:
             return make
@@ -425,7 +425,7 @@ class _Server:
         _tell_time(self._node)
 
     def _tick(self) -> int | None:
-        """Perform the regular duties. Return the nanoseconds until the next tick, or None once the node has stopped."""
+        """Run one tick of the `TickLoop`. Return the nanoseconds until the next, or None once the node has stopped."""
         self._turn()
         if self._sleep.may_tick_lightly:
             self._node.tick_requests()

@@ -1,4 +1,4 @@
-"""The interface of a node's sockets, which move the bytes of all its connections and have its store flushed and read.
+"""The interface of a node's sockets, which move the bytes of all its connections and have its store synced and read.
 
 It has two implementations. On Linux a compiled reactor serves all connections (`dynafast.net.reactor`). Elsewhere each
 connection has a trio task (`dynafast.net.transport`). May not: look into the bytes, or decide anything about requests.
@@ -43,13 +43,13 @@ class Sockets(Protocol):
         """Serve a connected socket. This object owns the socket from now on, and closes it."""
 
     def pump(self) -> None:
-        """Send what the core has produced. Also begin a flush, and reads from the disk, if requests wait for them."""
+        """Send what the core has produced. Also begin a sync, and reads from the disk, if requests wait for them."""
 
     def push(self, connection: Connection) -> None:
         """Send what the TLS of *connection* has produced by itself, of which the core knows nothing."""
 
     def sync(self) -> None:
-        """Flush the store soon, even if no request waits for that."""
+        """Sync the store soon, even if no request waits for that."""
 
     def hurry(self, *, wanted: bool) -> None:
         """Tell whether another task waits for something from outside: it gets its turn soon after that has come."""
@@ -58,14 +58,14 @@ class Sockets(Protocol):
         """Serve all connections until cancelled. `add` may be called once *task_status* has been told.
 
         Raises:
-            StoreError: a flush has failed, so nothing more may be answered.
+            StoreError: a sync has failed, so no more responses may be sent.
         """
 
     def close(self) -> None:
-        """Close all sockets, and wait for the flush and the reads that are under way.
+        """Close all sockets, and wait for the sync and the reads that are in flight.
 
         Raises:
-            StoreError: a flush or read does not end.
+            StoreError: a sync or a read does not end.
         """
 
 

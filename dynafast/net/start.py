@@ -58,7 +58,7 @@ async def begin(
         store: its store.
         name: the name of a new node.
         address: what other nodes connect to.
-        keys: the keys of the node, if it has some.
+        keys: the credentials of the node, if it has any.
 
     Raises:
         ConfigError: a setting contradicts the folder or the cluster.
@@ -268,7 +268,7 @@ async def _ask(
     silence_s: float,
     read: Callable[[list[Any]], dict[str, Any] | None],
 ) -> dict[str, Any]:
-    """Send *request* to one seed and return the answer that *read* finds. Wait for as long as bytes arrive.
+    """Send *request* to one seed and return the response that *read* finds. Wait for as long as bytes arrive.
 
     Raises RefusedError, PeerProtocolError or OSError.
     """

@@ -49,7 +49,7 @@ class RestartPolicy:
     pause_max: float = 10.0
     quick: float = 30.0  # if a worker was ready for longer, its end does not count as one more failure in a row
     tries: int = 7  # failures in a row after which the supervisor gives up
-    stop: float = 20.0  # low: workers are killed during their last flush; high: a stuck worker delays the stop
+    stop: float = 20.0  # low: workers are killed during their last sync; high: a stuck worker delays the stop
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -83,7 +83,7 @@ class Supervisor(Generic[_W]):
         workers: the workers.
         certs: the directory of their certificates, which SIGHUP has them read again; None: they have none.
         command: the command that runs one worker; the worker's name is added to it.
-        policy: how long to wait.
+        policy: how long to wait, and how often to restart a worker.
         files: file descriptors that the workers inherit.
 
     Attributes:

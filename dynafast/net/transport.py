@@ -134,7 +134,7 @@ class StreamSockets:
                 self._closures.note(Limit.OPEN_FILES)
 
     async def _sync_as_wanted(self) -> None:
-        """Flush when asked, one flush at a time. All that arrives during one flush shares the next one."""
+        """Sync when asked, one sync at a time. All that arrives during one sync shares the next one."""
         while True:
             await self._sync.wait()
             self._sync = trio.Event()

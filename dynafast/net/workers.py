@@ -142,7 +142,7 @@ class NodeSupervisor(Supervisor[_Node]):
         roster: the roster of the folder.
         count: the number of workers.
         command: the command that runs one worker; the worker's name is added to it.
-        policy: how long to wait.
+        policy: how long to wait, and how often to restart a worker.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The keys of one node: its certificate, and how it checks certificates and tokens of others, without asking anybody.
+"""A node's credentials: its certificate, and how it checks others' certificates and tokens without asking anybody.
 
 May not: decide what a caller may do with its rights.
 """
@@ -30,12 +30,12 @@ _LEVELS = {level.name.lower(): level for level in Level if level is not Level.NO
 
 
 class NodeCredentials:
-    """The files in *folder*, which ``dynafast keys node`` has made. Raises ConfigError.
+    """The files in *folder*, which ``dynafast certs node`` has made. Raises ConfigError.
 
     Args:
         folder: where the files are.
         trusted: whether connections without encryption have all rights, and those without a token too. This is for the
-            time in which a cluster changes to keys.
+            time in which a cluster changes to TLS.
 
     Attributes:
         validity: that of this node's certificate.
@@ -86,7 +86,7 @@ class NodeCredentials:
         return Tls(self._dialling, accepted=False, check=partial(check_node, revoked=self._revoked))
 
     def is_revoked(self, id: str) -> bool:
-        """Whether the administrator has withdrawn the token or certificate with that id."""
+        """Whether the administrator has revoked the token or certificate with that id."""
         return id in self._revoked
 
     def is_retired(self, issuer: bytes) -> bool:
@@ -109,7 +109,7 @@ class NodeCredentials:
         return Pass(name=name, id=id_of(certificate), level=Level.ADMIN, ends_ms=NEVER_MS, issuer=issuer)
 
     def read(self, token: str) -> Pass:
-        """Return what a token stands for. Whether it has expired or was withdrawn is for the caller to check.
+        """Return what a token stands for. Whether it has expired or was revoked is for the caller to check.
 
         Raises:
             AccessDeniedError: no CA that this node trusts has made it.

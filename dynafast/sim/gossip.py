@@ -65,7 +65,7 @@ class _Speaker:
         return self
 
     def heard(self) -> None:
-        """Do nothing; see `task`."""
+        """Do nothing; see `component`."""
 
     def learn(self, entries: Iterable[Entry]) -> bool:
         if self.membership.merge(entries):

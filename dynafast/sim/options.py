@@ -40,7 +40,7 @@ class Options:
     r: int
     w: int
     group: bool  # durability ``group``; else ``interval``
-    interval_bytes: int  # in durability ``interval``: unsynced bytes after which a flush begins early
+    interval_bytes: int  # in durability ``interval``: unsynced bytes after which a sync begins early
     clients: int
     keys: int
     habits: Habits

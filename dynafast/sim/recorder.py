@@ -1,6 +1,6 @@
 """Records a run so that a page can play it: messages, faults, and which versions each machine has.
 
-A film only looks: it makes no choice, and adds no event to the run. So a run that is filmed has the same digest.
+A recorder only observes: it makes no choice, and adds no event to the run. So a recorded run has the same digest.
 """
 
 import re
@@ -38,7 +38,7 @@ _SHOWN = re.compile(
 
 
 class Recorder:
-    """The film of one run. Pass it to `simulate` or `play`, and call `cut` afterwards.
+    """Records one run. Pass it to `simulate` or `play`, and call `cut` afterwards.
 
     Args:
         file: receives the trace.
@@ -71,7 +71,7 @@ class Recorder:
             self._events.append((when, what.removeprefix("fault ")))
 
     def watch(self, sim: SimulatedCluster) -> None:
-        """Film this cluster from now on."""
+        """Record this cluster from now on."""
         self._sim = sim
         sim.network.watch = self._arrived
 
@@ -122,7 +122,7 @@ class Recorder:
     # ---- the end
 
     def cut(self, title: str, violation: ViolationError | None, replay: str) -> dict[str, Any]:
-        """Return the film as JSON can have it: times in seconds since the beginning, names in place of ids."""
+        """Return the recording, ready for JSON: times in seconds since the beginning, names in place of ids."""
         sim = self._sim
         self._look(sim, sim.world.now)
         sim.world.flush()
@@ -160,7 +160,7 @@ class Recorder:
         }
 
     def _subject(self, violation: ViolationError | None) -> bytes:
-        """Return the key that the film is about: that of the broken promise, else the one that changed most often."""
+        """Return the key that the recording is about: that of the violation, else the one that changed most often."""
         if violation is not None and violation.history is not None:
             return violation.history.key
         keys = list(self._copies)

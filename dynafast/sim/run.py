@@ -235,14 +235,14 @@ class Simulation(SimulatedCluster):
         self.world.after(clock_faults.LOOK_NS, clock_faults.reset_nodes_ahead, self)
 
     def read_damaged(self) -> None:
-        """Read every record that was damaged: a node cannot know of the damage before it reads the record."""
+        """Read every record that was corrupted: a node cannot know of the corruption before it reads the record."""
         for key in sorted(self.corrupt_keys):
             for host in self.hosts:
                 OperatorRequest(self, host, Op.GET, [key, {"r": self.options.replicas}])
                 self.read_from_disk(host, key)
 
     def read_from_disk(self, host: Host, key: bytes) -> None:
-        """Let a node find out whether its record of a key is damaged. For a client it may answer from memory."""
+        """Let a node find out whether its record of a key is corrupt. To a client it may respond from memory."""
         if host.up:
             with suppress(StoreError):
                 host.node.cluster.replica.read(stored_as(key))

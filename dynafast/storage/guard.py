@@ -1,6 +1,6 @@
 """Keeps a store from acknowledging what a restart would not find.
 
-An fsync succeeds even if its file has lost its name. So after a sync that has raised a doubt (see ``flusher.pyx``), and
+An fsync succeeds even if its file has lost its name. So after a sync that has raised a doubt (see ``syncer.pyx``), and
 once a second, the guard checks two things:
 
 1. *The path still leads to the directory that was opened, and that has its manifest.* Otherwise the store refuses

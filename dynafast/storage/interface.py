@@ -232,7 +232,7 @@ class Store(Protocol):
     def sync(self) -> int:
         """Make everything durable that was accepted before the call. Return the sequence number up to which that holds.
 
-        This method blocks. The flush thread calls it while the owner goes on writing. Only one call may run at a time.
+        This method blocks. The sync thread calls it while the owner goes on writing. Only one call may run at a time.
 
         Raises:
             StoreError: accepted changes may be lost, or a restart would not find them. The node must stop as if it had

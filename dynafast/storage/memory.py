@@ -80,7 +80,7 @@ class MemoryStore:
         return self.read(Family.OBJECTS, key)
 
     def peek(self, key: bytes) -> bytes | Place | None:
-        """See `Store`. This one has everything in memory, so the answer is never `ON_DISK`."""
+        """See `Store`. This one has everything in memory, so the result is never `ON_DISK`."""
         return self.get(key)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:

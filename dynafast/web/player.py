@@ -9,7 +9,7 @@ PAGE = Path(__file__).parent / "page"
 
 
 def player(film: dict[str, Any]) -> str:
-    """Return the page for a film (`dynafast.sim.recorder.Recorder.cut`)."""
+    """Return the page for a recording (`dynafast.sim.recorder.Recorder.cut`)."""
     data = json.dumps(film, separators=(",", ":")).replace("<", "\\u003c")  # a value must not end the script element
     script = "\n".join((PAGE / name).read_text(encoding="utf-8") for name in ("ring.js", "player.js"))
     parts = {

@@ -58,7 +58,7 @@ def status_of(code: str) -> HTTPStatus:
 
 
 def problem(code: str, message: str, details: dict[str, object] | None = None) -> JSONResponse:
-    """Return the answer for an error."""
+    """Return the response for an error."""
     headers = {}
     if isinstance(pause_ms := (details or {}).get("retry_after_ms"), int):
         headers["Retry-After"] = str(max(1, pause_ms // 1000))
@@ -69,7 +69,7 @@ def problem(code: str, message: str, details: dict[str, object] | None = None) -
 
 
 async def error_response(_: Request, error: Exception) -> JSONResponse:
-    """Answer a request that has failed with a `DynafastError`."""
+    """Return the response to a request that has failed with a `DynafastError`."""
     match error:
         case UnavailableError():  # without its advice: HTTP takes no quorums
             return problem(error.code, error.args[0], error.details)
@@ -83,7 +83,7 @@ async def error_response(_: Request, error: Exception) -> JSONResponse:
 
 
 async def http_error_response(_: Request, error: Exception) -> JSONResponse:
-    """Answer a request for a path or with a method that does not exist."""
+    """Return the response to a request for a path or with a method that does not exist."""
     assert isinstance(error, HTTPException)
     answer = problem("not-found" if error.status_code == HTTPStatus.NOT_FOUND else "bad-request", error.detail)
     answer.status_code = error.status_code

@@ -19,7 +19,7 @@ from dynafast.web.sentences import sentences
 from dynafast.wording import availability_lines
 
 FRESH_S = 0.5  # a collection is shown again for so long
-RESPONSE_S = 1.5  # a node that has not answered by then is shown as silent
+RESPONSE_S = 1.5  # a node that has not responded by then is shown as silent
 ASKED_MAX = 32  # nodes that are asked at the same time
 TOP_ROWS = 5
 
@@ -167,7 +167,7 @@ class View:
     async def ask_all(
         self, addresses: dict[str, str], ask: Callable[[str], Awaitable[dict[str, Any]]]
     ) -> dict[str, dict[str, Any]]:
-        """Ask all nodes at once; return the answers that come within `RESPONSE_S`, by the names of the nodes."""
+        """Ask all nodes at once; return the responses that come within `RESPONSE_S`, by the names of the nodes."""
         answers: dict[str, dict[str, Any]] = {}
         limiter = anyio.CapacityLimiter(ASKED_MAX)
 

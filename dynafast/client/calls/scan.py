@@ -248,7 +248,7 @@ def listed_results(
 
 
 def page_in(response: object) -> tuple[list[Any], bytes | None, int]:
-    """Return what an answer to SCAN lists, its cursor, and how many replicas have answered."""
+    """Return what a response to SCAN lists, its cursor, and how many replicas have responded."""
     match response:
         case {"keys": list(found), "cursor": None | bytes() as cursor, "replicas": replicas} if is_uint(replicas):
             return found, cursor, replicas

@@ -272,7 +272,7 @@ def skew(sim: SimulatedCluster, rng: Random) -> str:
 
 @fault("disks")
 def slow_flush(sim: SimulatedCluster, rng: Random) -> str:
-    """Slow down the flushes and reads of a disk."""
+    """Slow down the syncs and reads of a disk."""
     host = a_host(sim, rng)
     assume(host.slow == 1)
     host.slow = rng.choice([10, 100, 1000])
@@ -282,7 +282,7 @@ def slow_flush(sim: SimulatedCluster, rng: Random) -> str:
 
 @fault("disks", Frequency.SELDOM)
 def bad_flush(sim: SimulatedCluster, rng: Random) -> str:
-    """Let the next flush of a disk fail. That ends the process, which starts again later."""
+    """Let the next sync of a disk fail. That ends the process, which starts again later."""
     host = _victim(sim, rng)
     assume(host.sync_fails is None)
     away = a_while(rng)
@@ -336,7 +336,7 @@ def read_error(sim: SimulatedCluster, rng: Random) -> str:
 
 @fault("disks")
 def corrupt(sim: SimulatedCluster, rng: Random) -> str:
-    """Damage a record on a disk."""
+    """Corrupt a record on a disk."""
     host, history, budget = rng.choice(sim.hosts), rng.choice(sim.histories), Budget(sim)
     assume(budget.allows_loss(host, [history]) and budget.has_other_copy(host, history))
     # With one replica, a leftover copy may become the only one before anything has read it and found the corruption.

@@ -82,7 +82,7 @@ class SimulatedCluster:
         self.restores: list[Restore] = []  # the old copies of data directories that have gone undetected
         self.slowed_ns = -1  # requests sent up to this time may be answered late, since a machine was slow
         self.changing: list[Host] = []  # machines whose membership an operator is changing
-        self.corrupt_keys: set[bytes] = set()  # keys of records that were damaged on some disk
+        self.corrupt_keys: set[bytes] = set()  # keys of records that were corrupted on some disk
         self.faulty = False  # whether faults may strike
         self.format = options.format  # the one that clients may rely on
         self.is_lull = False  # whether clients and faults pause

@@ -1,7 +1,7 @@
-"""A disk of the simulator: a memory store whose flushes take time and whose medium can fail.
+"""A disk of the simulator: a memory store whose syncs take time and whose medium can fail.
 
-A power loss leaves what was flushed and, as in a log, perhaps some of the writes that came right after it. Attributes
-and methods here cause the other faults of a disk: it refuses writes, fails to read, returns damaged bytes, or is
+A power loss leaves what was synced and, as in a log, perhaps some of the writes that came right after it. Attributes
+and methods here cause the other faults of a disk: it refuses writes, fails to read, returns corrupt bytes, or is
 replaced by an old copy of itself.
 """
 
@@ -110,14 +110,14 @@ class Disk(MemoryStore):
         changed, self._changed = self._changed, set()
         return changed
 
-    # ---- flushes that take time
+    # ---- syncs that take time
 
     def begin_sync(self) -> tuple[int, int]:
-        """Return a mark for `end_sync`: what a flush that begins now will cover."""
+        """Return a mark for `end_sync`: what a sync that begins now will cover."""
         return len(self._undo), self._accepted_bytes
 
     def end_sync(self, mark: tuple[int, int]) -> int:
-        """End a flush: what it covered is durable now. Return the sequence number up to which that is."""
+        """End a sync: what it covered is durable now. Return the sequence number up to which that is."""
         covered, self._synced_bytes = mark
         del self._undo[:covered]
         self._synced += covered
@@ -160,13 +160,13 @@ class Disk(MemoryStore):
         return None if stored is None else unseal(key, stored)
 
     def present(self, key: bytes) -> bytes | None:
-        """Return the object as last written, flushed or not, or None. Raises CorruptRecordError."""
+        """Return the object as last written, synced or not, or None. Raises CorruptRecordError."""
         return self.last_written(Family.OBJECTS, key)
 
     def copies(self, key: bytes) -> list[tuple[bytes, bool]]:
         """Return the object as last written, and as a power loss would leave it if that is another one.
 
-        Each is ``(data, certain)``: *certain* says whether it would survive a power loss. Damaged objects are left out.
+        Each is ``(data, certain)``: *certain* says whether it would survive a power loss. Corrupt objects are left out.
         """
         present = self._stored[Family.OBJECTS].get(key)
         flushed = self._as_synced(key, present) if self._undo else present
@@ -197,7 +197,7 @@ class Disk(MemoryStore):
         """Return all object keys, in order."""
         return list(self._keys[Family.OBJECTS])
 
-    # ---- damage and copies
+    # ---- corruption and copies
 
     def corrupt_record(self, key: bytes) -> bool:
         """Flip a bit of the object under *key*; return False if there is no intact object."""
@@ -260,7 +260,7 @@ class Disk(MemoryStore):
             self._set(Family.MERKLE, key, None)
 
     def copy(self) -> "Disk":
-        """Return a copy of the disk with its present content, writes that are not flushed included."""
+        """Return a copy of the disk with its present content, writes that are not synced included."""
         twin = copy.copy(self)
         twin.full = twin.unreadable = twin.tampered = twin.is_slow = False
         twin.capacity = None

@@ -61,9 +61,9 @@ class Host:
         self.id = b""  # the id of the node that runs here, or ran here last
         self.skew_ms = 0  # how far the system clock is ahead; see `set_clock`
         self.starved = False  # whether background work that waits for a slice gets none
-        self.slow = 1  # how many times longer flushes and reads take
+        self.slow = 1  # how many times longer syncs and reads take
         self.slow_until_ns = 0  # when the last of those that were slowed ends, which may be after the fault
-        self.sync_fails: Callable[[], bool] | None = None  # called after a flush; True: it failed, the process ended
+        self.sync_fails: Callable[[], bool] | None = None  # called after a sync; True: it failed, the process ended
         self.lives = 0  # how many processes have run here
         self.stopped_ns = -1  # when the last of them ended
         self.ended: str | None = None  # why the node has ended itself (see `ClusterState.ended`)
@@ -110,7 +110,7 @@ class Host:
         self.clocks.system_clock_set(self.name, skew_ms * MS)
 
     def sync_ns(self) -> int:
-        """Draw how long a flush takes."""
+        """Draw how long a sync takes."""
         return self._slowed(int(self.options.sync_us * US * (0.5 + self._rng.random())))
 
     def read_ns(self) -> int:
@@ -258,7 +258,7 @@ class _WatchedNode(Node):
 
 
 class Process:
-    """One life of a node, with its connections, ticks, flushes and reads."""
+    """One life of a node, with its connections, ticks, syncs and reads."""
 
     def __init__(self, host: Host, who: Identity, own: Entry) -> None:
         self.host = host
@@ -406,7 +406,7 @@ class Process:
             connection.drop()
 
     def pump(self) -> None:
-        """Send what the core has produced; start the flush and the reads that requests wait for."""
+        """Send what the core has produced; start the sync and the reads that requests wait for."""
         dirty = self._core.take_dirty()
         while dirty:
             for connection in dirty:
@@ -556,7 +556,7 @@ class Process:
         self._adopt(end, self.node.dial(peer))
         self.pump()
 
-    # ---- flushes
+    # ---- syncs
 
     def _sync(self) -> None:
         if not self.syncing:

@@ -129,7 +129,7 @@ def range_of_a_half_done_change(cluster: ScenarioCluster, *, read: Read = _range
 
 
 def ballot_from_an_earlier_round(cluster: ScenarioCluster) -> None:
-    """A ballot arrives after a round, which may have deleted the record that the ballot is about."""
+    """A ballot arrives after a GC, which may have deleted the record that the ballot is about."""
     host = cluster.holders(KEY)[0]
     before = host.node.cluster.replica.epoch
     host.node.cluster.replica.raise_epoch(_ballot(cluster, 0))
@@ -139,7 +139,7 @@ def ballot_from_an_earlier_round(cluster: ScenarioCluster) -> None:
 
 
 def healed_voter(cluster: ScenarioCluster) -> None:
-    """A node's record is damaged, and with it what the node has promised. Others must not count its earlier votes."""
+    """A node's record is corrupt, and with it what the node has promised. Others must not count its earlier votes."""
     one, two, _ = cluster.holders(KEY)
     cluster.change(one, NAME, "set", b"before")
     cluster.rest()

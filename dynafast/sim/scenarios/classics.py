@@ -398,7 +398,7 @@ def removed_while_a_seat_is_unclaimed(cluster: ScenarioCluster) -> None:
 
 
 def removed_while_a_record_is_damaged(cluster: ScenarioCluster) -> None:
-    """One of the two copies of a write is damaged, and the node with the other one is down: it must not be removed."""
+    """One of the two copies of a write is corrupt, and the node with the other one is down: it must not be removed."""
     one, two, third = cluster.holders(KEY)
     cluster.cut_off([one, two], [third])
     cluster.put(one, KEY, b"new", sloppy=False)
@@ -413,7 +413,7 @@ def removed_while_a_record_is_damaged(cluster: ScenarioCluster) -> None:
 
 
 def damaged_while_the_other_copy_is_away(cluster: ScenarioCluster) -> None:
-    """One copy of a write is damaged, the other one cut off. An older record of a third replica must not replace it."""
+    """One copy of a write is corrupt, the other one cut off. An older record of a third replica must not replace it."""
     one, two, third = cluster.holders(KEY)
     old = cluster.put(one, KEY, b"old", w=3)
     cluster.cut_off([third], [one, two])

@@ -101,7 +101,7 @@ def renewal_between_the_phases_of_expiry(cluster: ScenarioCluster) -> None:
 def renewal_before_the_fence(cluster: ScenarioCluster) -> None:
     """A delayed renewal reaches one replica just before GC. It must not surface after the others have shown nothing."""
     (leader, second, last), state = cluster.holders(KEY), _plant(cluster)
-    leader.slow = 400  # the replicas verify a while before the leader begins its fence
+    leader.slow = 400  # the replicas verify a while before the leader begins its barrier
     for host in cluster.hosts:
         host.node.runner.component(AntiEntropy)._next_ns = NEVER_NS
     cluster.wait(2.15)

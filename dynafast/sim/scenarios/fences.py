@@ -1,6 +1,6 @@
 """Scenarios for the collection of tombstones in pages.
 
-Most plant a tombstone, and the value that it has deleted, directly into the stores. Repair and fences are held back
+Most plant a tombstone, and the value that it has deleted, directly into the stores. Repair and barriers are held back
 until the scenario calls for them.
 """
 
@@ -35,7 +35,7 @@ def _replica(host: Host) -> Replica:
 
 
 def _hold(cluster: ScenarioCluster, *, held: bool = True) -> None:
-    """Stop repair, transfers and fences on all nodes, or let them continue."""
+    """Stop repair, transfers and barriers on all nodes, or let them continue."""
     for host in cluster.sim.running:
         runner = host.node.runner
         runner.component(Barriers)._is_leading = held
@@ -63,12 +63,12 @@ class _Deletion:
         return record.put(actor=1, counter=counter, time=time, write_id=id, value=value, context=record.context)
 
     def await_verification(self) -> None:
-        """Wait until the tombstone needs only a fence."""
+        """Wait until the tombstone needs only a barrier."""
         collection = self.leader.node.runner.component(PageCollection)
         self.stage.as_soon_as(lambda: any(self.key in page.keys for page in collection._verified), "it is verified")
 
     def fence(self, epoch: int | None = None) -> None:
-        """Let the leader begin one fence, and wait for what follows from it."""
+        """Let the leader begin one barrier, and wait for what follows from it."""
         self.leader.node.runner.component(Barriers).begin(self.leader.node.coordinator.time if epoch is None else epoch)
         self.stage.wait(0.15)
         _hold(self.stage)
@@ -130,7 +130,7 @@ def replica_without_the_tombstone(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=4)
 def verified_after_the_fence(cluster: ScenarioCluster) -> None:
-    """A replica enters a fence, sends its old value, and only then gets the tombstone. That fence must not count."""
+    """A replica passes a barrier, sends its old value, and only then gets the tombstone. The barrier must not count."""
     _hold(cluster)
     deletion, [other] = _Deletion(cluster, stale=True), cluster.others(KEY)
     cluster.wait(1.8)
@@ -232,7 +232,7 @@ def target_that_seems_nearly_full(cluster: ScenarioCluster) -> None:
     _hold(cluster, held=False)
 
 
-# ---- the fence
+# ---- the barrier
 
 
 @shaped(nodes=4)
@@ -271,7 +271,7 @@ def former_owner_at_the_fence(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3)
 def corrupt_at_the_fence(cluster: ScenarioCluster) -> None:
-    """A verified tombstone is corrupt at the fence. Its repair may already have fetched an older copy."""
+    """A verified tombstone is corrupt at the barrier. Its repair may already have fetched an older copy."""
     deletion = _verified(cluster)
     deletion.last.disk.corrupt_record(deletion.key)
     _replica(deletion.last).scan(deletion.partition, b"", 1)
@@ -292,7 +292,7 @@ def request_in_flight_at_the_fence(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=4)
 def fence_before_its_sync(cluster: ScenarioCluster) -> None:
-    """A member's disk is slow. After a power cut it would accept old frames again, so the fence must wait."""
+    """A member's disk is slow. After a power cut it would accept old frames again, so the barrier must wait."""
     deletion, [other] = _verified(cluster), cluster.others(KEY)
     other.slow = SLOW
     deletion.fence()
@@ -302,7 +302,7 @@ def fence_before_its_sync(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3)
 def fence_older_than_the_tombstone(cluster: ScenarioCluster) -> None:
-    """A fence for older records would not make a retry of the deleted put late."""
+    """A barrier for older records would not make a retry of the deleted put late."""
     deletion = _verified(cluster)
     deletion.fence(0)
     deletion.expect_kept()
@@ -347,7 +347,7 @@ def repair_during_a_reap(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3)
 def tombstone_on_full_disks(cluster: ScenarioCluster) -> None:
-    """All disks are full. Fence and reap use the reserve."""
+    """All disks are full. The barrier and the reap use the reserve."""
     deletion = _Deletion(cluster)
     for host in cluster.hosts:
         host.disk.full, host.disk.reserve = True, RESERVE_BYTES
@@ -364,12 +364,12 @@ def tombstone_goes_in_time(cluster: ScenarioCluster) -> None:
     cluster.expect(not any(pointers), "no replica has written a pointer")
 
 
-# ---- rounds
+# ---- collection by key
 
 
 @shaped(nodes=3)
 def tombstone_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
-    """One member knows no fences, so a round collects the tombstone."""
+    """One member knows no barriers, so `KeyCollection` collects the tombstone."""
     deletion = _Deletion(cluster)
     del deletion.last.node.runner._handlers[Op.GC_FENCE]
     deletion.leader.node.cluster.peer_ops[deletion.last.id] -= {Op.GC_FENCE}
@@ -378,7 +378,7 @@ def tombstone_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
 def deleted_again_before_its_round(cluster: ScenarioCluster) -> None:
-    """A record changes while it waits for a round. The new tombstone must rest for its own minute."""
+    """A record changes while it waits for `KeyCollection`. The new tombstone must rest for its own minute."""
     _hold(cluster)
     deletion = _Deletion(cluster, age_s=70)
     deletion.leader.node.runner.component(KeyCollection).add(deletion.key, deletion.tombstone.digest())

@@ -55,7 +55,7 @@ class Follower:
         self.quorum = min(sim.options.w, sim.options.replicas // 2 + 1)
 
     def start(self, may_continue: Callable[[ChangePage], int | None] = lambda _page: 0) -> None:
-        """Start a process. After each page it sleeps for ``go_on(page)`` nanoseconds, or ends if that is None."""
+        """Start a process. After each page it sleeps for ``may_continue(page)`` nanoseconds; None ends it."""
         self.stop()
         self._incarnations += 1
         self.process = FollowerProcess(self, f"{self.name}.{self._incarnations}", may_continue)
