@@ -339,7 +339,7 @@ cdef class Get(Quorum):
         slot.stated = <uint8_t>seats
         slot.kept = slot.target >= 0
         if seats == 0 and slot.target < 0:
-            slot.state = FAILED             # it has lost its seat: its record is merged, but its response does not count
+            slot.state = FAILED             # it lost its seat: its record is merged, but its response does not count
             self.reroute()
         if self.slots[place].digest != self.digest:
             self.ask_spares()               # they may need repair too
