@@ -4,5 +4,6 @@
 * `plan`: what a change of the members would move.
 * `check`: compares the replicas of every partition.
 * `compaction`: COMPACT, and the store's metrics.
-* `top`, `usage`: the hottest keys and the slow log; the sizes of keys.
+* `top`: the hottest keys, the busiest clients and the slow log.
+* `usage`: the sizes of keys.
 """

@@ -1,9 +1,9 @@
 """Compares the replicas of every partition of a running cluster, for ``dynafast check``.
 
-A partition is clean when each of its targets answers, serves a seat of it, and has the same root as the others. The
-cluster is clean when all partitions are, and no member has a hint waiting. A node that does not answer is named, and
-the other replicas are compared without it. Writes on their way make roots differ for a moment, and a tree may still be
-in the making. So a partition that is not clean is checked again, until it was clean once or the time is over.
+A partition is clean when each of its targets responds, serves a seat of it, and has the same root as the others. The
+cluster is clean when all partitions are, and no member has a hint waiting. A node that does not respond is named, and
+the other replicas are compared without it. Writes in flight make roots differ for a moment, and a tree may not be built
+yet. So a partition that is not clean is checked again, until it has been clean once or the time is up.
 
 A seat counts only once the checking node has heard of it too. Otherwise its STATUS and RING could still show a handover
 that its CHECK has reported as finished.
@@ -20,15 +20,15 @@ from dynafast.core.repair.responses import ROOTS_MAX, roots_of
 from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError
 from dynafast.protocol import Op, is_uint
 
-TIME_NS = 8_000_000_000  # how long a check may take, of the 10 s that its answer may take
-ABSENT_NS = 2_000_000_000  # how long a check waits for nodes that do not answer, when everything else is clean
+TIME_NS = 8_000_000_000  # how long a check may take, of the 10 s that its response may take
+ABSENT_NS = 2_000_000_000  # how long a check waits for nodes that do not respond, when everything else is clean
 RESPONSE_MS = 2_000
 AGAIN_NS = 250_000_000
 CHECKS_MAX = 16  # at once
 
 
 class Check:
-    """One CHECK request under way."""
+    """One CHECK request in flight."""
 
     def __init__(
         self, cluster: ClusterState, runner: BackgroundRunner, until_ns: int, reply: "Callable[[object], None]"
@@ -36,26 +36,26 @@ class Check:
         self.cluster, self.runner = cluster, runner
         self.until_ns = until_ns
         self.reply = reply
-        self.next_ns = 0  # when to ask again; 0: answers are awaited
+        self.next_ns = 0  # when to ask again; 0: responses are awaited
         self.unclean = set(range(cluster.facts.partitions))  # partitions that have not been clean yet
-        # The results of the last round in which every node answered or ran out of time:
-        self.divergent = set(self.unclean)  # partitions in which the replicas that answered differ
-        self.unreachable: set[str] = set()  # names of the nodes that did not answer
+        # The results of the last pass in which every node responded or timed out:
+        self.divergent = set(self.unclean)  # partitions in which the replicas that responded differ
+        self.unreachable: set[str] = set()  # names of the nodes that did not respond
         self.hints = 0  # how many hints wait, on all members together
         self._awaited = 0
         self._failed: set[str] = set()
         self._counted = 0
-        self._seen: dict[int, list[tuple[int | None, int]]] = {}  # partition -> what its targets answered
+        self._seen: dict[int, list[tuple[int | None, int]]] = {}  # partition -> the root and seats of each target
         self.ask()
 
     def done(self, now_ns: int) -> bool:
-        """Whether the check can end: all is clean, or all but some nodes that have had their time to answer."""
+        """Whether the check can end: everything is clean, apart from nodes that have had enough time to respond."""
         if self.unreachable:
             return not self.divergent and now_ns >= self.until_ns - TIME_NS + ABSENT_NS
         return not (self.unclean or self.hints)
 
     def result(self) -> dict[str, object]:
-        """Return the answer to CHECK."""
+        """Return the response to CHECK."""
         return {
             "partitions": self.cluster.facts.partitions,
             "divergent": sorted(self.divergent),
@@ -122,7 +122,7 @@ class Check:
             self._seen.setdefault(partition, []).append((root, seats if is_known else 0))
 
     def _came(self) -> None:
-        """Count an answer that has come, or will not come. After the last one, find out what is clean."""
+        """Count a response that has arrived, or never will. After the last one, find out what is clean."""
         self._awaited -= 1
         if self._awaited:
             return
@@ -148,7 +148,7 @@ def _count(row: object) -> int:
 
 
 class Checks(BackgroundTask):
-    """Answers CHECK requests."""
+    """Handles CHECK requests."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -159,7 +159,7 @@ class Checks(BackgroundTask):
         return {Op.CHECK: self._check}
 
     def tick(self, now_ns: int) -> None:
-        """Answer the checks that are done or out of time; let the others ask again."""
+        """Respond to the checks that are done or out of time, and let the others ask again."""
         if not self._checks:
             return
         going: list[Check] = []

@@ -1,4 +1,4 @@
-"""Reports the store's metrics in STATUS, and answers COMPACT."""
+"""Reports the store's metrics in STATUS, and handles COMPACT."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Answers PLAN: which partitions a change of the members would move between which nodes, and how full each disk gets.
+"""Handles PLAN: which partitions a change of the members would move between which nodes, and how full each disk gets.
 
 Placement is a pure function of the members, so a plan computes it for the members as they would be, and changes
 nothing. The id of a new node is not known before it joins. So the plan for a join uses an id of its own: the real join
@@ -26,7 +26,7 @@ _NEW_HOST = "(new)"  # no host can have this label
 
 
 class Planner(RequestHandler):
-    """Answers PLAN."""
+    """Handles PLAN."""
 
     def ops(self) -> Ops:
         """See `Component`."""
@@ -131,7 +131,7 @@ class Planner(RequestHandler):
 
 @dataclass(slots=True)
 class _Disk:
-    """What a change does to one disk, in bytes. That of a node which would join has no *nodes*."""
+    """What a change does to one disk, in bytes. For the disk of a node that would join, *nodes* is empty."""
 
     nodes: list[str]
     space: Space | None

@@ -1,8 +1,8 @@
-"""Answers STATUS and RING: what a node knows of its cluster, for operators and for clients.
+"""Handles STATUS and RING: what a node knows of its cluster, for operators and for clients.
 
 STATUS shows all members. Sizes and warnings of other nodes come from their last reports (`ClusterState.reports`),
-names, addresses and seats from the member entries. What STATUS shows only of this node comes from the ``figures`` of
-its background tasks.
+names, addresses and seats from the member entries. What STATUS shows only of this node comes from its components
+(`Component.metrics`).
 """
 
 from collections import Counter
@@ -27,13 +27,13 @@ from dynafast.storage.interface import object_key
 
 NEARLY_FULL = "the disk is nearly full: this node accepts writes, but no further partitions"
 
-_UNHEARD = Report(None, None, None, [])  # of a node that has not told anything yet
+_UNHEARD = Report(None, None, None, [])  # of a node that has not reported anything yet
 
 
 class StatusReports(RequestHandler):
-    """Answers STATUS and RING."""
+    """Handles STATUS and RING."""
 
-    _table: dict[str, object] | None = None  # the answer to RING without the nodes; None after a change
+    _table: dict[str, object] | None = None  # the response to RING without the nodes; None after a change
     _first: dict[bytes, int] | None = None  # node -> of how many partitions it is the first holder; None after a change
     _stored: Counter[bytes]  # node -> how many partitions it serves; computed together with `_first`
 
@@ -62,7 +62,7 @@ class StatusReports(RequestHandler):
         connection.reply(id, {"position": position, "partition": partition, "preference": names, "here": here})
 
     def _here(self, key: bytes) -> dict[str, object] | None:
-        """Return which versions of a key this node has, and for whom it keeps hints; None: its record is damaged."""
+        """Return which versions of a key this node has, and for whom it keeps hints; None: its record is corrupt."""
         replica = self.cluster.replica
         try:
             record = replica.read(key)
@@ -114,7 +114,7 @@ class StatusReports(RequestHandler):
         ]
 
     def _status(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """STATUS [options or null] -> the cluster, its members, and what the background tasks show."""
+        """STATUS [options or null] -> the cluster, its members, and the metrics of this node's components."""
         options = fields[0]
         if options not in (None, {}, {"config": False}, {"config": True}):
             raise BadRequestError("the options of STATUS must be null, or a map with only config (a boolean)")

@@ -1,4 +1,4 @@
-"""Answers TOP with this node's hottest keys, busiest clients and slow log. Callers add up those of all nodes."""
+"""Responds to TOP with this node's hottest keys, busiest clients and slow log. Callers add up those of all nodes."""
 
 from collections import defaultdict
 from typing import Any
@@ -14,7 +14,7 @@ ROWS_MAX = 100  # keys, and clients
 
 
 class Top(RequestHandler):
-    """Answers TOP."""
+    """Handles TOP."""
 
     def ops(self) -> Ops:
         """See `Component`."""

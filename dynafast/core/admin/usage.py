@@ -1,4 +1,4 @@
-"""Answers USAGE with the sizes of the keys in a partition, without their values.
+"""Responds to USAGE with the sizes of the keys in a partition, without their values.
 
 This node's replica is enough for statistics, so no other node is asked. It is background work: `Admission` limits it.
 """
@@ -27,7 +27,7 @@ _OF_EMPTY_KEY = (item_key(b"", b""), ATOMIC_PREFIX + item_key(b"", b""))
 
 
 class Usage(RequestHandler):
-    """Answers USAGE."""
+    """Handles USAGE."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)

@@ -1,6 +1,6 @@
 """APPLY gives keys the states that they have in a backup or in another cluster. Any node leads it, in two steps.
 
-1. Read the keys from enough seats to meet every acknowledged write.
+1. Read the keys from enough seats to see every acknowledged write.
 2. Have a majority of seats sync a record that replaces what was read. An atomic key's leader runs an agreement instead,
    which changes nothing unless the key still has the version that was read.
 
@@ -48,16 +48,16 @@ from dynafast.errors import (
 )
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
 
-REQUESTS_MAX = 16  # that a node leads at once
+REQUESTS_MAX = 16  # requests that a node leads at once
 RESPONSE_MS = 4000
-FINAL = ("standby", "superseded")  # refusals of one seat that end a request
+FINAL = ("standby", "superseded")  # if even one seat refuses with such a code, the whole request fails
 
 Done = Callable[[Any, DynafastError | None], None]
 States = list[Row] | StatePage
 
 
 class Applier(RequestHandler):
-    """Responds to APPLY, and to LOAD for the requests that other nodes lead."""
+    """Handles APPLY, APPLY_PAGE and FENCE, and LOAD for the requests that other nodes lead."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -82,7 +82,7 @@ class Applier(RequestHandler):
         states: States = page_of(fields[1]) if op is Op.APPLY_PAGE else rows_of(fields[1])
         self._check_rights(connection, writer, states)
         self._check_node(op)
-        if isinstance(states, list):  # of a page, such states are left to APPLY
+        if isinstance(states, list):  # a page is not checked: it leaves the states that need these checks to APPLY
             self._check_rows(op, states)
         self.runner.component(Standby).check_writer(writer.mirror)
         self._count += 1
@@ -148,7 +148,7 @@ class Applier(RequestHandler):
                 raise BadRequestError(f"{row.key!r} is a reserved key")
 
     def is_late(self, writer: Writer) -> bool:
-        """Whether GC may have taken away what would override the request."""
+        """Whether the request is so old that GC may have deleted a write that would override it."""
         clock = self.cluster.clock
         return writer.time < clock.floor(self.cluster.replica.epoch) or writer.time + AGE_MAX < clock.now()
 
@@ -171,7 +171,7 @@ class Applier(RequestHandler):
     # ---- the seats
 
     def _on_load(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """LOAD [step, writer, round, rows] -> [round, [[seats, result], ...]]; see docs/internals/peer-protocol.md."""
+        """LOAD [step, writer, epoch, rows] -> [epoch, [[seats, result], ...]]; see docs/internals/peer-protocol.md."""
         try:
             self.runner.admission.absorb(partial(self._load, fields, partial(connection.reply, id)))
         except (OverflowError, TypeError, ValueError) as error:
@@ -219,7 +219,7 @@ class Applier(RequestHandler):
                 return [self._seats(key), None]
             if key.startswith(ATOMIC_PREFIX, 8):
                 return [self._seats(key), register_of(record).version]
-        except StoreError:  # a record that cannot be read is no response
+        except StoreError:  # a record that cannot be read counts as no response
             return [0, None]
         if whole or apply_state.has_arrived(writer, record):
             return [self._seats(key), record.encode()]
@@ -272,7 +272,8 @@ class Batch(Protocol):
 class _Request:
     """One APPLY. It calls *done* once, with whether each state was applied, and the reason why one was not.
 
-    With *keeps_versions*, an atomic key without a record gets the version of its state, even if GC has passed that.
+    With *keeps_versions*, an atomic key without a record gets the version of its state, even if the GC epoch has passed
+    that version.
     """
 
     def __init__(self, task: Applier, writer: Writer, states: States, done: Done, *, keeps_versions: bool) -> None:
@@ -281,7 +282,7 @@ class _Request:
         self._batch: Batch
         self._step = ""
         self._awaited = 0  # responses in this step
-        self._epoch = 0  # the lowest in which one of the records was read
+        self._epoch = 0  # the lowest GC epoch in which one of the records was read
         self._collected = 0  # the highest GC epoch of a seat that was read
         self._problem: DynafastError | None = None
         facts = self._cluster.facts
@@ -357,5 +358,9 @@ class _Request:
             self._done(applied, None if all(applied) else self._problem)
 
     def _needs_recheck(self) -> bool:
-        """A page needs none: it replaces only a record that a majority has, one of which was read in time."""
+        """Whether a majority must recheck the mirror's generation before the write.
+
+        A page needs no recheck. It replaces only a record that a majority of seats has, and one of those seats was read
+        before the promotion reached it.
+        """
         return self._writer.mirror is not None and not isinstance(self._states, StatePage)

@@ -33,7 +33,7 @@ class _AppliedKey:
         arrived: of an ordinary key, the records that have seen this request or a later one.
         version: of an atomic key, the highest version that was read.
         votes: who has responded in this step.
-        is_done: whether enough have.
+        is_done: whether enough seats have responded.
     """
 
     row: Row
@@ -93,7 +93,7 @@ class RowBatch:
                     one.row = apply_state.without_used_version(one.row, one.version, epoch)
                 leaders = [peer for peer in one.holders if peer.me or peer.usable][:1]
                 asks += [("agree", peer, one, [one.version, list(one.row)]) for peer in leaders]
-            else:  # what has arrived must not cover later writes, but may still lack replicas
+            else:  # a write that has already arrived is only spread further: a new record could cover later writes
                 record = (one.arrived or self._new_record(one)).encode()
                 asks += [("write", peer, one, record) for peer in one.holders]
         return _loads(asks)

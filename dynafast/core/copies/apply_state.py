@@ -2,7 +2,8 @@
 
 All states of one writer share an *actor*, and each request has a higher counter than the one before. A causal context
 covers all lower counters of an actor. So a request that was delayed, for however long, loses to every later one of its
-writer, at any replica and in any order. An atomic key lists actor and counter among its last changes, to that end.
+writer, at any replica and in any order. For the same purpose, an atomic key lists the actor and the counter among its
+last changes.
 
 May not: keep state, or ask another node.
 """
@@ -52,9 +53,10 @@ class Row(NamedTuple):
     Attributes:
         key: the stored key.
         values: ``[value, expiry or 0]`` for each version, the oldest first; empty: it is deleted.
-        version, fence: those of an atomic key.
+        version, fence: the version and the fencing token of an atomic key.
         flags: `IS_COLLECTION`; `APPENDS`: the values join those that the writer's previous request has stored; or
-            `KEEPS_VALUE`: the state only raises the fence of an atomic key, and the version of one without a value.
+            `KEEPS_VALUE`: the state only raises the fencing token of an atomic key, and also its version if the key has
+            no value.
     """
 
     key: bytes
@@ -144,8 +146,9 @@ def is_listed(writer: Writer, register: Register) -> bool:
 
 
 def without_used_version(row: Row, held: int, epoch: int) -> Row:
-    """Return a state without its version if the key may have had that, or a later one, before GC took its record.
+    """Return the state, without its version if the key may already have used that version.
 
-    *held* is the key's version, and *epoch* the highest GC epoch of the seats that were read.
+    A key without a version may have had this one, or a later one, before GC deleted its record. *held* is the key's
+    version, and *epoch* the highest GC epoch of the seats that were read.
     """
     return row._replace(version=0) if not held and row.version <= epoch else row

@@ -1,10 +1,13 @@
-"""PAGE reads the states of a range of the ring, with the promises of the feed's read. The node that is asked leads it.
+"""PAGE reads the states of a range of the ring, with the guarantees of the feed's read.
+
+The node that is asked leads the read:
 
 1. It reads its own records, one *extent* for each partition, and syncs them.
 2. Other seats compare each extent with their records (MATCH): by the partition's Merkle root, or else by one digest.
    They sync before they respond. A seat that differs lists its keys.
-3. A key on which enough seats agree goes out as this node has it. Any other takes the feed's read, as does an atomic
-   key whose state may not be chosen. The page ends before the first key that cannot be read.
+3. A key on which enough seats agree is returned as this node has it. Any other key is read as for the feed
+   (`FeedReads.read`), and so is an atomic key whose state Paxos may not have chosen yet. The page ends before the first
+   key that cannot be read.
 
 Nothing that the first two steps have read is ever written, so GC may run meanwhile.
 """
@@ -41,10 +44,10 @@ from dynafast.errors import (
 from dynafast.protocol import FEED_KEYS_MAX, Op, cursor_at, is_uint, size_of
 from dynafast.storage.interface import SCAN_SIZE, partition_range
 
-PAGES_MAX = 16  # that a node leads at once
-MATCHES_MAX = 64  # likewise
-READS_MAX = 16  # of `BackgroundRunner.build_count` records, for one page
-COST_SIZE = 4096  # so many bytes of records count as one more record
+PAGES_MAX = 16  # PAGE requests that a node leads at once
+MATCHES_MAX = 64  # MATCH requests that a node handles at once
+READS_MAX = 16  # reads for one page, each of `BackgroundRunner.build_count` records
+COST_SIZE = 4096  # this many bytes of records count as one more record
 
 Steps = Generator[Step, Any, bool]
 
@@ -149,9 +152,10 @@ class PageReads(RequestHandler):
         return _Extent(partition, after, until, listing, self.cluster.replica.trees.root(partition), seats)
 
     def read(self, extent: _Extent, wanted: Selection, budget: _Budget) -> Steps:
-        """Read this node's records. Return whether that is all: once the *budget* is spent, the extent ends early.
+        """Read this node's records into *extent*, and return whether the whole extent was read.
 
-        Its seats are 0 afterwards if the node has none any more, or cannot read the range.
+        Once the *budget* is spent, the extent ends early. Its seats are 0 afterwards if this node has none any more, or
+        cannot read the range.
         """
         listing, after = extent.listing, extent.after
         while True:
@@ -178,7 +182,7 @@ class PageReads(RequestHandler):
                 return False
 
     def _check_again(self, extent: _Extent) -> None:
-        """Keep only those of an extent's seats and root that still hold."""
+        """Drop the seats of an extent that this node has lost, and drop its root if the partition has changed."""
         self.runner.requests.commit()
         extent.seats &= self.cluster.view.own[extent.partition]
         if extent.root != self.cluster.replica.trees.root(extent.partition):
@@ -320,7 +324,7 @@ class _Page:
         return has_seats(extent.votes, self._quorum(), hosts, cluster.facts.replicas)
 
     def _quorum(self) -> int:
-        """Return how many seats must be heard: a majority, and enough to meet every acknowledged write."""
+        """Return how many seats must be heard: a majority, and enough to see every acknowledged write."""
         facts = self.task.cluster.facts
         return max(majority(facts.replicas), facts.read_quorum, overlapping(facts.write_quorum, facts.replicas))
 

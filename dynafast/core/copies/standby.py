@@ -42,7 +42,7 @@ class Standby(BackgroundTask):
         super().__init__(cluster, runner)
         stored = cluster.store.read(Family.META, _KEY)
         self.role = ClusterRole() if stored is None else ClusterRole.from_wire(loads(stored))
-        self._promoters: list[Connection] = []  # which may write while the cluster is being promoted
+        self._promoters: list[Connection] = []  # the connections that may write while the cluster is being promoted
         self._untold: dict[bytes, int] = {}  # peer that may lack the role -> when to tell it next
         self._majorities: dict[frozenset[bytes], bool] = {}  # see `_is_majority`
         self._guard()
@@ -91,7 +91,10 @@ class Standby(BackgroundTask):
         return RefusedError(message, code="standby")
 
     def check_writer(self, mirror: list[int] | None) -> None:
-        """Raise RefusedError unless a *mirror*, ``[term, generation]``, or else another client may apply states."""
+        """Raise RefusedError unless the writer may apply states.
+
+        *mirror* is the writer's ``[term, generation]``, or None for a client that is not a mirror.
+        """
         role = self.role
         if mirror is None:
             if role.phase != Phase.PRIMARY:
@@ -187,7 +190,7 @@ class Standby(BackgroundTask):
             raise BadRequestError("STANDBY must be [majority, all or admit, role or null]")
 
     def _round(self, connection: Connection, id: int, wanted: ClusterRole | None, *, everybody: bool) -> None:
-        """Have the members merge *wanted*, or only tell their roles. Respond as soon as enough of them have."""
+        """Have the members merge *wanted*, or only report their roles if it is None. Respond once enough have."""
         cluster = self.cluster
         peers = [cluster.peers[entry.id] for entry in cluster.members()]
         if everybody:

@@ -1,7 +1,8 @@
 """A node's log of the change feed: opens, reads and trims what `LogWriter` appends.
 
-The header, under `LOG_PREFIX` alone, has the *floor*, the position up to which the log is trimmed, and the incarnations
-of the node's last two starts. If the start before this one is neither of them, it has written without a log.
+The header is stored under the bare `LOG_PREFIX`. It has the *floor*, which is the position up to which the log is
+trimmed. It also has the incarnations of the node's last two starts. If the previous start is neither of those two, it
+ran without a log, and so the stored log is incomplete.
 
 A reader's position is valid only if it is the floor, or an entry has it. That one rule detects a log that was trimmed,
 started again, or restored from a copy of the disk.
@@ -18,8 +19,8 @@ from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.protocol import LOG_START
 from dynafast.storage.interface import Batch, Family, Store
 
-READ_ENTRIES = 256  # that one read looks at
-READ_KEYS = 1024  # likewise, plus the rest of the last entry
+READ_ENTRIES = 256  # entries that one read looks at
+READ_KEYS = 1024  # keys that one read looks at, plus the rest of the last entry
 
 _END = LOG_PREFIX + b"\xff" * 17
 
@@ -157,7 +158,10 @@ class FeedLog:
             self.floor = floor
 
     def _first_from(self, offset: int) -> tuple[bytes, int]:
-        """Return position and timestamp of the first entry that ends at *offset* or later. A corrupt one is old."""
+        """Return the position and the timestamp of the first entry that ends at *offset* or later.
+
+        A corrupt entry gets the timestamp 0, so that it counts as old.
+        """
         try:
             page = self._store.scan(Family.MERKLE, LOG_PREFIX + offset.to_bytes(8, "big"), _END, limit=1)
         except CorruptRecordError:
@@ -169,7 +173,10 @@ class FeedLog:
 
 
 def _has_logged(header: bytes, incarnation: bytes) -> bool:
-    """Whether a start has kept the log. The header names two, since a crash may precede the newer one's entry."""
+    """Whether the start with this *incarnation* wrote to the log.
+
+    The header names two starts, since the newer one may have crashed before it wrote its member entry.
+    """
     return incarnation in (header[16:24], header[24:])
 
 

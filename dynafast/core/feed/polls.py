@@ -35,7 +35,7 @@ def smallest_quorum(facts: ClusterFacts) -> int:
 
 @dataclass(slots=True)
 class _Poll:
-    """One FEED. *position* moves on while the poll passes over other keys."""
+    """One FEED request. *position* advances while the poll skips keys that lack its prefixes."""
 
     connection: Connection
     id: int
@@ -109,7 +109,7 @@ class FeedPolls(BackgroundTask):
             raise OverloadedError("the connection has too many unread responses", RETRY)
 
     def prefixes(self, prefix: bytes) -> tuple[bytes, ...]:
-        """Return what the stored keys begin with that a plain *prefix* covers: in every database, and items."""
+        """Return the prefixes of the stored keys that a plain *prefix* covers, including all databases and items."""
         return listed_prefixes(prefix) if self.runner.requests.new_format else stored_prefixes(prefix)
 
     def _poll(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -190,7 +190,10 @@ class FeedPolls(BackgroundTask):
         poll.connection.reply(poll.id, response)
 
     def _write_quorum(self) -> int:
-        """Return on how many hosts each acknowledged write is logged at least, which is fewer if fewer serve it."""
+        """Return the least number of hosts that log each acknowledged write.
+
+        That is the smallest quorum, unless some partition is served by fewer hosts.
+        """
         if not self._copies:
             hosts = min(len({peer.host for peer in holders}) for holders in set(self.cluster.view.holders))
             self._copies = max(1, min(hosts, smallest_quorum(self.cluster.facts)))

@@ -62,8 +62,8 @@ class _ReadKey:
         holders, hosts: the nodes that serve it, and the number of their hosts.
         own: this node's record.
         merged: that, merged with those of the others.
-        heard: who has told its record.
-        synced: who has synced *merged*.
+        heard: the seats that have reported their record.
+        synced: the seats that have synced *merged*.
     """
 
     key: bytes
@@ -144,7 +144,7 @@ class FeedReads(RequestHandler):
     # ---- the other seats
 
     def _on_confirm(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """CONFIRM [round, [[object key, digest or record], ...]] -> [round, [[seats, true, false or record], ...]]."""
+        """CONFIRM [epoch, [[object key, digest or record], ...]] -> [epoch, [[seats, true, false or record], ...]]."""
         epoch, rows = fields
         if not (
             is_uint(epoch)
@@ -187,7 +187,7 @@ class FeedReads(RequestHandler):
                     record = replica.read(key) or ABSENT
                     result = record.digest() == given or (not is_atomic_key(key) and record.encode())
                     size += 0 if result is True else record.size()
-            except (StoreError, ValueError):  # a record that cannot be read or written is no response
+            except (StoreError, ValueError):  # a record that cannot be read or written counts as no response
                 result = False
             found.append([seats, result])
         self.after_sync(partial(done, [replica.epoch, found], None))
@@ -230,7 +230,7 @@ class _Read:
         self._task, self._cluster, self._done = task, task.cluster, done
         self._replicas = self._cluster.facts.replicas
         self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
-        self._epoch = self._cluster.replica.epoch  # the lowest in which one of the records was read
+        self._epoch = self._cluster.replica.epoch  # the lowest GC epoch in which one of the records was read
         self._keys: list[_ReadKey] = []
         self._open: list[_ReadKey] = []  # those for which this phase waits
         self._awaited = 0  # responses in this phase
@@ -390,7 +390,7 @@ def _is_atomic_state(state: object) -> bool:
 
 
 def _are_keys(keys: object, skip: int) -> bool:
-    """Whether *keys* lists few enough keys, each behind *skip* bytes."""
+    """Whether *keys* is a list of at most `FEED_KEYS_MAX` valid keys, each with *skip* extra bytes in front."""
     return (
         isinstance(keys, list)
         and len(keys) <= FEED_KEYS_MAX

@@ -7,7 +7,7 @@ first replica that is up and has a verified clock leads the two phases of Paxos:
 2. GC_ACCEPT replaces the state by a tombstone, for the keys that a majority has promised.
 
 Only a majority must be up, and its disks may be full (``_ext/data/full_disk.pyx``). A key whose replicas differ gets
-an agreement of its own. So does every key while one of its replicas runs a release without these steps.
+an agreement of its own. So does every key while one of its replicas runs a release that lacks these two requests.
 """
 
 from collections.abc import Iterable
@@ -29,7 +29,7 @@ from dynafast.protocol import Op
 
 QUEUE_BYTES = 4 << 20
 RETRY_NS = 200_000_000  # after the first failure of a page; it doubles with each further one
-FAILURES_MAX = 6  # of one page, which is then left to the expiry index
+FAILURES_MAX = 6  # a page that fails more often is dropped, and the expiry index offers its keys again later
 
 
 @dataclass(slots=True, eq=False)
@@ -38,7 +38,7 @@ class _Attempt:
 
     page: GarbagePage
     failures: int = 0
-    retry_ns: int | None = None  # None: it is not pausing
+    retry_ns: int | None = None  # None: it is not waiting for a retry
     refused_epoch: int = 0  # see `follow_refusal`
     singles: int = 0  # agreements about single keys that it waits for
 
@@ -71,12 +71,12 @@ class AtomicExpiry(BackgroundTask):
         return self.cluster.store.full or all(attempt.failures <= 1 for attempt in self._attempts)
 
     def seal(self) -> None:
-        """The sweep has found all that is due. Incomplete pages keep filling for as long as others are queueing."""
+        """Called when the sweep has found all that is due. Queue the incomplete pages, unless others are waiting."""
         if not self.queue.ready:
             self.queue.seal()
 
     def is_pending(self, found_ns: int) -> bool:
-        """Whether a value still waits that the sweep had found by *found_ns*."""
+        """Whether any value that the sweep had found by *found_ns* still waits for its agreement."""
         pages = [*(attempt.page for attempt in self._attempts), *self.queue.ready, *self.queue.filling.values()]
         return any(page.begun_ns <= found_ns for page in pages)
 
@@ -115,7 +115,7 @@ class AtomicExpiry(BackgroundTask):
         if proposal.keys:
             fields = [proposal.keys, proposal.epoch, proposal.ballot, proposal.states]
             self._steps.ask(Op.GC_PROMISE, dict.fromkeys(voters, fields), partial(self._promised, attempt, proposal))
-        else:  # a lone voter is done, but its records stay in `Replica.unsynced` until a sync
+        else:  # if this node is the only voter it is done, but its records stay in `Replica.unsynced` until a sync
             self.runner.when_synced(partial(self._agree_singly, attempt, proposal.contested))
 
     def _promised(self, attempt: _Attempt, proposal: Proposal, responses: Responses) -> None:
@@ -129,7 +129,11 @@ class AtomicExpiry(BackgroundTask):
         self._steps.ask(Op.GC_ACCEPT, dict.fromkeys(responses.results, fields), partial(self._accepted, attempt, left))
 
     def _accepted(self, attempt: _Attempt, left: list[bytes], responses: Responses) -> None:
-        """Nobody waits for the outcome, so no votes are counted. A replica that keeps a value offers it again."""
+        """Handle the responses to GC_ACCEPT.
+
+        Nobody waits for the outcome, so the votes for each key are not counted. If a replica still has a value
+        afterwards, its expiry index offers that value again.
+        """
         if self._has_failed(attempt, responses):
             self._retry(attempt)
         else:

@@ -7,7 +7,7 @@ from dynafast._ext.data.record import NEVER
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 
-OVERDUE_MS = 15_000  # after its time, a page of the index counts as unswept
+OVERDUE_MS = 15_000  # a page of the index counts as unswept once it has been due for this long
 PAUSE_NS = 3_000_000_000  # between two counts,
 PAUSE_FACTOR = 4  # plus this many times as long as the last one took
 
@@ -17,7 +17,7 @@ class _Count:
     tombstones: int = 0
     expired: int = 0
     unswept: int = 0
-    oldest: int = NEVER  # since when the oldest of these is garbage, as a timestamp
+    oldest: int = NEVER  # the timestamp at which the oldest of these became garbage
 
 
 class Backlog(BackgroundTask):
@@ -26,13 +26,13 @@ class Backlog(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._last, self._partial = _Count(), _Count()
-        self._after = b""  # how far the next count has come
+        self._after = b""  # the position in the index that the running count has reached
         self._begun_ns = self._next_ns = 0
         self._reaped = 0  # candidates whose record is gone, but which the index lists until their next review
 
     @property
     def is_counting(self) -> bool:
-        """Whether a count is half done. A review would falsify it."""
+        """Whether a count is in progress. A review of the candidates would make it wrong."""
         return bool(self._after)
 
     @property
@@ -62,7 +62,7 @@ class Backlog(BackgroundTask):
             self._reaped += self.cluster.replica.gc.index.count_candidates(keys)
 
     def note_unlisted(self, count: int) -> None:
-        """A review has dropped so many candidates from the index."""
+        """A review has dropped *count* candidates from the index."""
         tombstones = min(count, self._last.tombstones)
         self._last.tombstones -= tombstones
         self._last.expired = max(0, self._last.expired - (count - tombstones))

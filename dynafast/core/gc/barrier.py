@@ -1,15 +1,16 @@
-"""The fence: all members enter a new GC epoch, and report where an old value could still come from.
+"""The GC barrier: all members enter a new GC epoch, and report where an old value could still come from.
 
-Once the replicas of a key have its tombstone, an old value can be left in three places. A fence deals with each, and
-looks at no key to do so:
+Once the replicas of a key have its tombstone, an old value can be left in three places. A barrier deals with each of
+them without reading any record:
 
-* In a frame. It carries an earlier epoch, so every member refuses it from now on.
+* In a frame. The frame carries an earlier epoch, so every member refuses it from now on.
 * In a request that is in flight. Each member reports the keys of its requests as *busy*.
-* On a node that is no replica, as a hint or as the rest of a transfer. It reports that partition as *unclear*. So does
-  a replica with a corrupt record, which may be the tombstone.
+* On a node that is not a replica, as a hint or as the leftover of a transfer. That node reports the partition as
+  *unclear*. So does a replica with a corrupt record, since that record may be the tombstone.
 
-A member enters the epoch and makes its report in the same turn. The node that began the fence tells all members the
-result, so one fence serves every leader. That matters because each new epoch makes the writes in flight retry.
+The node that begins a barrier sends GC_FENCE. A member enters the epoch and makes its report in the same turn. The
+first node then sends all members the result in GC_FENCED, so one barrier serves every leader. That matters because each
+new epoch makes the writes in flight retry.
 """
 
 from collections.abc import Callable
@@ -31,22 +32,22 @@ from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
 
-BARRIERS_PER_REST = 12  # tombstones rest for a minute, so fences are five seconds apart,
+BARRIERS_PER_REST = 12  # tombstones rest for a minute, so barriers are five seconds apart,
 SPACING_TRIPS = 30  # or this many round trips on a slow network, where a retry is costly
 SPACING_MAX_NS = 30_000_000_000
-PAUSE_NS = 200_000_000  # the least time between two fences; it doubles with each failure,
+PAUSE_NS = 200_000_000  # the least time between two barriers; it doubles with each failure,
 DOUBLINGS_MAX = 5
 PAUSE_RANDOM_NS = 800_000_000  # and up to this much is added, so that two leaders seldom begin at once
-HINT_SEEKS_MAX = 64  # for one report. The partitions that they do not reach count as unclear
+HINT_SEEKS_MAX = 64  # seeks for hints in one report. Partitions that are left unchecked count as unclear
 
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """A fence that every member has made durable.
+    """A barrier that every member has passed, and whose epoch each has made durable.
 
     Attributes:
         epoch, view: the new GC epoch, and the `view_hash` that all members had.
-        marks: node id -> its `Barriers.mark` at the fence.
+        marks: node id -> its `Barriers.mark` at the barrier.
         busy: the hashes of the busy keys.
         unclear: the unclear partitions.
     """
@@ -63,12 +64,12 @@ class Barrier:
 
 
 class Barriers(RequestHandler):
-    """Begins fences, and takes part in those of other nodes.
+    """Begins barriers, and takes part in those of other nodes.
 
     Attributes:
-        on_barrier: is called with each fence that succeeds, whichever node has begun it.
-        problem: why the last one failed, or None.
-        healed: how many corrupt records repair has replaced or deleted here. What it puts in their place may be older.
+        on_barrier: is called with each barrier that succeeds, whichever node began it.
+        problem: why the last barrier failed, or None.
+        healed: how many corrupt records repair has replaced or deleted here. A replacement may be an older record.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -78,8 +79,8 @@ class Barriers(RequestHandler):
         self.healed = 0
         self._is_leading = False
         self._failures = 0  # in a row
-        self._entered_ns = 0  # when this node last entered a fence
-        self._trip_ns = 0  # how long that fence took
+        self._entered_ns = 0  # when this node last entered a barrier
+        self._trip_ns = 0  # how long the last successful barrier took
         self._pause_until_ns = 0
         self._spacing_ns = 0  # how much longer a leader waits unless it is in a hurry
 
@@ -95,11 +96,11 @@ class Barriers(RequestHandler):
     # ---- the leader
 
     def is_due(self, *, hurry: bool) -> bool:
-        """Whether the last fence was long enough ago."""
+        """Whether enough time has passed since the last barrier to begin another."""
         return not self._is_leading and self.runner.now_ns >= self._pause_until_ns + (0 if hurry else self._spacing_ns)
 
     def begin(self, newest: int) -> None:
-        """Begin a fence for records with timestamps up to *newest*. Raises StoreError."""
+        """Begin a barrier for records with timestamps up to *newest*. Raises StoreError."""
         cluster, runner = self.cluster, self.runner
         epoch, view, members = self._next_epoch(newest), epochs.view_hash(cluster), cluster.view.peers
         self._pause()
@@ -114,7 +115,11 @@ class Barriers(RequestHandler):
         runner.after_sync(partial(responses.add, cluster.me, report, None))
 
     def _next_epoch(self, newest: int) -> int:
-        """Cover what is ripe at other leaders too, but no more: a put that was sent before the epoch is late."""
+        """Return the epoch of a new barrier.
+
+        It is high enough to cover the records that other leaders are ready to collect. It is no higher than that,
+        because a put that was sent before the epoch is refused as late.
+        """
         replica = self.cluster.replica
         return max(replica.epoch + 1, newest, replica.gc.over - from_ms(self.runner.rest_ms))
 
@@ -142,7 +147,7 @@ class Barriers(RequestHandler):
 
     def _passed(self, barrier: Barrier) -> None:
         before_ns, self._trip_ns = self._trip_ns, self.runner.now_ns - self._entered_ns
-        trips_ns = SPACING_TRIPS * min(before_ns, self._trip_ns)  # one slow fence may be due to a stall
+        trips_ns = SPACING_TRIPS * min(before_ns, self._trip_ns)  # one slow barrier may be due to a stall
         self._spacing_ns = max(self.runner.rest_ms * 1_000_000 // BARRIERS_PER_REST, min(trips_ns, SPACING_MAX_NS))
         self.problem, self._failures = None, 0
         self.on_barrier(barrier)

@@ -1,14 +1,17 @@
-"""Garbage collection (GC) in rounds, in which every member looks at every key.
+"""Garbage collection (GC) by key, in which every member looks at every key.
 
-Most tombstones go in pages instead (`dynafast.core.gc.by_page`). Rounds trim long contexts. They also
-take the tombstones for which a fence is not enough, and all of them while a member runs a release without fences.
+Most tombstones are collected in pages instead (`dynafast.core.gc.by_page`). Collections by key trim long contexts. They
+also take the tombstones for which a barrier is not enough, and all tombstones while a member runs a release without
+barriers.
 
 If one replica deletes a tombstone while an older value is left anywhere, that value comes back. The same happens if one
-replica drops an entry of a context. So one target of a partition leads a *collection* (a round, in the code): it lists
-keys with the digests of their records, and every member responds for each key, after a sync. A member agrees if it has
-nothing at all stored under the key, or exactly that record without a hint, and no request for the key is in flight.
-Targets must have exactly that record, and all members must have the same view of the cluster. Then each member deletes
-the record, or drops the entries from its context, if its record is still the same.
+replica drops an entry of a context. So one target of a partition leads a *collection*:
+
+1. The leader sends every member a ROUND, which lists keys with the digests of their records.
+2. Each member responds for each key, after a sync. It agrees if it has nothing at all stored under the key, or has
+   exactly that record and no hint. It never agrees while a request for the key is in flight. Targets must have exactly
+   that record, and all members must have the same view of the cluster.
+3. The leader sends REAP. Each member whose record is still the same deletes it, or drops the entries from its context.
 
 Records need no collection if everything that they have ever held has expired or expires soon: see the module `sweep`.
 
@@ -18,16 +21,15 @@ Two things could undo a deletion:
   that agrees to a collection first raises its own epoch to that of the collection, durably, and from then on refuses
   frames with a lower epoch. A member whose epoch is that high already does not agree, since it may have sent frames
   with that epoch.
-* A client's put that a node reads late. So an epoch is a timestamp, not before that of anything that the collection
-  deletes. A put that was first sent before that time is refused as late.
+* A client's put that a node reads late. So an epoch is a timestamp, no earlier than that of anything that the
+  collection deletes. A put that was first sent before that time is refused as late.
 
 A collection that fails costs nothing but time. A member that is away delays GC, and does not break it. Once the members
-have agreed to a deletion, it stays right permanently: the leader retries it until every member has done it, and a
+have agreed to a deletion, it stays valid permanently. The leader retries it until every member has done it, and a
 replica that is sent the record again does not merge it (`KeyCollection.reaped`).
 
-This task leads the collections in the partitions that this node leads, and takes part in
-those of others. It may not decide anything by the age of a record. The simulator has an injected bug for each
-safeguard: `trim-early`, `reap-targets-only`, `late-frame`, `late-put`, `confirm-before-flush` and `lead-unverified`.
+This module may not decide anything by the age of a record. The simulator has an injected bug for each safeguard:
+`trim-early`, `reap-targets-only`, `late-frame`, `late-put`, `confirm-before-flush` and `lead-unverified`.
 """
 
 from collections.abc import Callable
@@ -48,14 +50,14 @@ from dynafast.protocol import Op, is_uint
 
 REST_NS = 2_000_000_000  # how long a record is left alone after it was found, and after it changed
 ROUND_KEYS_MAX = 1024  # in one collection
-ROUND_BYTES_MAX = 256 * 1024  # bytes of all keys in one collection, about
+ROUND_BYTES_MAX = 256 * 1024  # the approximate limit on the bytes of all keys in one collection
 WAITING_MAX = 8192  # records waiting for a collection; others are offered again later
 PAUSE_NS = 200_000_000  # between collections: after each, the writes in flight must be retried
-PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not meet again and again
+PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not keep colliding
 SPACING_TRIPS = (
-    30  # on a slow network that retry is costly: the collections of all leaders are so many round trips apart,
+    30  # on a slow network those retries are costly, so the collections of all leaders are this many round trips apart
 )
-SPACING_MAX_NS = 30_000_000_000  # unless that makes a leader wait longer than this, or with a full collection
+SPACING_MAX_NS = 30_000_000_000  # the most that this spacing makes a leader wait. A full collection skips it
 AGAIN_NS = 1_000_000_000
 AGAIN_DOUBLINGS = 5  # a key is retried after 1, 2, 4, ... 32 s, and a failed collection after 0.4, 0.8, ... 6.4 s
 RESPONSE_MS = 3_000
@@ -110,11 +112,11 @@ class _Collection:
 
 
 def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
-    """Return what GC should do to a record: None to delete it, else the actors whose context entries are to go.
+    """Return what GC should do to a record: None to delete it, or else the actors whose context entries to drop.
 
-    A record goes if it has only tombstones, and values that expired at the timestamp *ended* or before. An empty tuple
-    means that nothing is to be done. If the context has more than CONTEXT_MAX_COUNT entries, the surplus goes: the
-    oldest of the entries that no version needs any more.
+    A record is deleted if it has only tombstones and values that expired at the timestamp *ended* or before. An empty
+    tuple means that there is nothing to do. If the context has more than CONTEXT_MAX_COUNT entries, the surplus is
+    dropped, beginning with the oldest of the entries that no version needs any more.
     """
     if record.expiry() <= ended:
         return None
@@ -135,11 +137,10 @@ class KeyCollection(BackgroundTask):
         self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
         self._next_round_ns = 0
         self._trip_ns = 0  # how long the members took to respond to the last ROUND
-        self._spaced_ns = 0  # until when only a full collection begins
+        self._spaced_ns = 0  # before this time, only a full collection may begin
         self._reason: str | None = None  # why no collection could begin
-        self._news: dict[
-            bytes, dict[bytes, KeyAction]
-        ] = {}  # node -> deletions by earlier collections that it has missed
+        # node -> the deletions of earlier collections that it has missed
+        self._news: dict[bytes, dict[bytes, KeyAction]] = {}
         self.changed(set(range(cluster.facts.partitions)))
 
     def ops(self) -> Ops:
@@ -153,7 +154,7 @@ class KeyCollection(BackgroundTask):
 
     @property
     def reason(self) -> str | None:
-        """Why they wait, if anything has failed."""
+        """Why records are waiting, if anything has failed."""
         reasons = [self._reason, *(waiting.reason for waiting in self._waiting.values())]
         return next(filter(None, reasons), None) if self._waiting else None
 
@@ -196,7 +197,7 @@ class KeyCollection(BackgroundTask):
         return True
 
     def add(self, key: bytes, digest: int) -> None:
-        """Queue a record that is ripe, unless the queue is full."""
+        """Queue a record that is old enough to be collected, unless the queue is full."""
         known = self._waiting.get(key)
         if len(self._waiting) < WAITING_MAX and (known is None or known.digest != digest):
             self._waiting[key] = _Waiting(digest, self.runner.now_ns + REST_NS)
@@ -266,10 +267,10 @@ class KeyCollection(BackgroundTask):
         return keys
 
     def _due(self, now_ns: int) -> tuple[list[KeyAction], int]:
-        """Return the items of the next collection, and the newest time of anything that it would delete.
+        """Return the items of the next collection, and the newest timestamp of anything that it would delete.
 
         Drops a record from the queue if this node has nothing to do with it, if it has changed, or if its rank still
-        lies in the future. The index offers it again once it is ripe.
+        lies in the future. The index offers it again once it may be collected.
         """
         items: list[KeyAction] = []
         newest = 0
@@ -319,7 +320,7 @@ class KeyCollection(BackgroundTask):
         return done
 
     def _fail(self, reason: str) -> None:
-        """End a collection without a result. The next one comes a little later, and later each time that one fails."""
+        """End a collection without a result. The pause before the next one doubles with each failure in a row."""
         self._collection = None
         self._reason = reason
         self._fails = min(self._fails + 1, AGAIN_DOUBLINGS)
@@ -331,7 +332,7 @@ class KeyCollection(BackgroundTask):
         self._next_round_ns = max(self._next_round_ns, self.runner.now_ns + least_ns + random_ns)
 
     def _space(self, this: _Collection) -> None:
-        """Delay the next collection by the round-trip time. One slow response does not count: it may be a stall."""
+        """Delay the next collection in proportion to the round-trip time. Ignore one slow trip: it may be a stall."""
         now_ns, before_ns = self.runner.now_ns, self._trip_ns
         self._trip_ns = now_ns - this.asked_ns
         spacing_ns = SPACING_TRIPS * len(this.members) * min(before_ns, self._trip_ns)
@@ -449,7 +450,7 @@ class KeyCollection(BackgroundTask):
         self.runner.after_sync(lambda: connection.reply(id, None))
 
     def _take_away(self, items: list[KeyAction]) -> None:
-        """Carry out what was agreed. Raises StoreError: a part is not done, and the leader must ask again."""
+        """Carry out what was agreed. Raises StoreError if a part is not done, and the leader must then ask again."""
         done = []
         for item in items:
             with suppress(CorruptRecordError):  # `CorruptionRepair` replaces it, or finds that no replica has it
@@ -460,7 +461,7 @@ class KeyCollection(BackgroundTask):
             self.runner.trace("round.reaped", keys=len(done))
 
     def _tell(self) -> None:
-        """Send the end of earlier collections again to the nodes that have missed it."""
+        """Send REAP again to the nodes that have missed the deletions of earlier collections."""
         news, self._news = self._news, {}
         for id, items in sorted(news.items()):
             peer = self.cluster.peers.get(id)
@@ -470,7 +471,7 @@ class KeyCollection(BackgroundTask):
 
 
 def _read_epoch(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
-    """Return epoch, view and keys with digests of a ROUND. Raises PeerProtocolError."""
+    """Return the epoch, the view, and the keys with their digests that a ROUND carries. Raises PeerProtocolError."""
     if not isinstance(request, dict):
         raise PeerProtocolError("a ROUND must carry a map")
     number, view, rows = request.get("round"), request.get("view"), request.get("keys")

@@ -4,18 +4,18 @@ If a tombstone is deleted while an older value is left anywhere, that value come
 
 1. **Verify.** Every owner and target of a key's partition confirms that it has exactly this record. From then on, a
    replica can neither send an older value nor take one in. Other members are not asked.
-2. **Fence.** All members enter a new GC epoch, and rule out the other places of older values (module `barrier`).
+2. **Barrier.** All members enter a new GC epoch, and rule out older values anywhere else (module `barrier`).
 3. **Reap.** The replicas delete those records that are still the same.
 
 The order matters. A replica that verifies only after it has entered the epoch may have sent an older value under that
-epoch, which nobody would refuse. Such a page waits for the next fence.
+epoch, which nobody would refuse. Such a page waits for the next barrier.
 
 A page mixes all partitions of its leader, and each replica gets its share of the keys. In a large cluster few keys have
-the same replicas, so pages of only those would be tiny.
+the same replicas, so a separate page for each set of replicas would be tiny.
 
-A node that is no replica cannot verify: it may have nothing now, and get a hint just before the fence. So where a fence
-leaves a partition unclear, the keys go to a round (`dynafast.core.gc.by_key`), which judges each of them at the
-very moment of the new epoch. All keys do while a member runs a release without fences.
+A node that is not a replica cannot verify: it may have nothing now, and get a hint just before the barrier. So if a
+barrier leaves a partition unclear, its keys go to a collection by key (`dynafast.core.gc.by_key`), which judges each of
+them at the very moment of the new epoch. While a member runs a release without barriers, all keys go there.
 """
 
 from collections import deque
@@ -40,7 +40,7 @@ from dynafast.protocol import Op, is_uint
 QUEUE_BYTES = 24 << 20  # about 100,000 short keys
 RETRY_NS = 1_000_000_000
 SEALS_PER_REST = 8  # so an incomplete page waits up to 7.5 s, and is still reaped before it is overdue
-CONFIRMED_KEYS_MAX = 8192  # that a replica still remembers after all replicas have reaped them
+CONFIRMED_KEYS_MAX = 8192  # keys that a replica still remembers after all replicas have reaped them
 
 
 class _Witness(NamedTuple):
@@ -61,25 +61,28 @@ class _Verified:
     witnesses: list[_Witness] = field(default_factory=list)
 
     def has_same_replicas(self, barrier: Barrier) -> bool:
-        """Whether no seat has moved between the verification and the fence."""
+        """Whether no seat has moved between the verification and the barrier."""
         return self.view == barrier.view
 
     def is_intact(self, barrier: Barrier) -> bool:
-        """Whether no replica can have lost a tombstone meanwhile, and so have taken an older value in again."""
+        """Whether no replica can have lost a tombstone since it verified. One that has could accept an older value."""
         return all(witness.mark == barrier.marks.get(witness.id) for witness in self.witnesses)
 
     def precedes(self, barrier: Barrier) -> bool:
-        """Whether every replica has verified before it entered the fence."""
+        """Whether every replica has verified before it entered the barrier."""
         return all(witness.epoch < barrier.epoch for witness in self.witnesses)
 
     def is_covered(self, barrier: Barrier) -> bool:
-        """Whether the fence makes the retries of all these writes late. Nothing else could recognise them."""
+        """Whether retries of the page's writes are refused as late after the barrier.
+
+        Once the records are gone, nothing else could recognise such a retry.
+        """
         return self.page.newest <= barrier.epoch
 
 
 @dataclass(slots=True)
 class _Reap:
-    """The keys of a page that may go, by replica, until it has confirmed that they are gone."""
+    """A page that is being reaped. *unconfirmed* has the keys of each replica that has not confirmed their deletion."""
 
     page: GarbagePage
     unconfirmed: dict[Peer, list[bytes]]
@@ -102,7 +105,7 @@ class PageCollection(BackgroundTask):
         self._fenced: deque[tuple[_Verified, Barrier]] = deque()
         self._reaps: dict[int, _Reap] = {}  # by their slot in the window
         self._failure: str | None = None  # of the last verification
-        self._objection: str | None = None  # why it has left keys behind
+        self._objection: str | None = None  # why keys were last left out of a page
         self._memory = _ReapedPages(cluster.replica.gc.reaped)
         self.changed(set(range(cluster.facts.partitions)))
 
@@ -123,15 +126,18 @@ class PageCollection(BackgroundTask):
 
     @property
     def is_behind(self) -> bool:
-        """Whether a review of the backlog should wait for this task. Expired values do not wait for its failures."""
+        """Whether a review of the candidates should wait for this task.
+
+        If this task is failing and expired values are overdue, the review does not wait, so that they are not held up.
+        """
         if not self.queue.is_crowded or epochs.obstacle(self) is not None:
             return False
         return self._backlog.expired == 0 or self._hindrance() is None
 
     def seal(self) -> None:
-        """The sweep has found all that is due. Take the incomplete page now and then, and less often under load.
+        """Called when the sweep has found all that is due. Queue the incomplete page, but not too often.
 
-        A page costs each of its replicas two syncs, however small it is.
+        A page costs each of its replicas two syncs, however small it is. Under load, the pause between two is longer.
         """
         rest_ns, is_queueing = self.runner.rest_ms * 1_000_000, self.queue.ready or self._fenced
         pause_ns = rest_ns if is_queueing else rest_ns // SEALS_PER_REST
@@ -177,7 +183,7 @@ class PageCollection(BackgroundTask):
 
     def _verify_next(self) -> None:
         ready, now_ns = self.queue.ready, self.runner.now_ns
-        rest_ns = by_key.REST_NS - self.runner.rest_ms * 1_000_000  # what ripe records still lack of it
+        rest_ns = by_key.REST_NS - self.runner.rest_ms * 1_000_000  # how much longer a record that was found must rest
         while ready and self._verifying < WINDOW_PAGES and now_ns >= max(self._verify_ns, ready[0].found_ns + rest_ns):
             page = ready.popleft()
             if not self.queue.is_current(page):
@@ -243,7 +249,7 @@ class PageCollection(BackgroundTask):
                 self._ask_to_reap(slot)
 
     def _cleared(self, verified: _Verified, barrier: Barrier) -> list[bytes]:
-        """Return the keys that the fence lets go. Give those of unclear partitions to a round."""
+        """Return the keys that may be deleted after the barrier. Queue those of unclear partitions for GC by key."""
         keys = barrier.without_busy(verified.keys)
         if len(keys) < len(verified.keys):
             self._objection = "a member has a request in flight"
@@ -296,15 +302,16 @@ class PageCollection(BackgroundTask):
 
 
 class _ReapedPages:
-    """Keeps a page in `GarbageCollector.reaped` while another replica may have it, so that repair does not spread it.
+    """Remembers reaped pages, so that repair does not bring their records back from a replica that still has them.
 
-    A leader reuses a slot of its window only when every replica has confirmed the page that was in it.
+    The keys stay in `GarbageCollector.reaped` for as long as another replica may have them. A leader reuses a slot of
+    its window only when every replica has confirmed the page that was in it.
     """
 
     def __init__(self, reaped: dict[bytes, tuple[int, tuple[int, ...] | None]]) -> None:
         self._reaped = reaped
         self._unconfirmed: dict[tuple[bytes, int], list[bytes]] = {}  # by leader and slot
-        self._confirmed: deque[bytes] = deque()  # oldest first; repair may have read them just before they went
+        self._confirmed: deque[bytes] = deque()  # oldest first; repair may have read them just before the deletion
 
     def add(self, slot: tuple[bytes, int], page: dict[bytes, tuple[int, None]]) -> None:
         """Remember a page in the place of the one that had its *slot*."""

@@ -1,4 +1,4 @@
-"""The rules by which all members enter a new GC epoch. Fences and rounds share them."""
+"""The rules by which all members enter a new GC epoch. Barriers and collections by key share them."""
 
 from xxhash import xxh3_64_intdigest
 
@@ -20,17 +20,17 @@ def view_hash(cluster: ClusterState) -> int:
 
 
 def verifiers(cluster: ClusterState, partition: int) -> list[Peer]:
-    """Return the owners and targets of a partition. They verify its pages, and all other members report at the fence.
+    """Return the owners and targets of a partition. They verify its pages; all other members report at the barrier.
 
-    Nodes with the same `view_hash` must agree on this list, or a member could do neither. That rules out `View.extras`,
-    which lacks the targets whose disks this node believes to be nearly full.
+    Nodes with the same `view_hash` must agree on this list, or a member might neither verify nor report. So this cannot
+    use `View.extras`, which lacks the targets whose disks this node believes to be nearly full.
     """
     targets = [cluster.peers[id] for id in cluster.targets(partition)]
     return list(dict.fromkeys([*cluster.view.holders[partition], *targets]))
 
 
 def check_view(cluster: ClusterState, view: int) -> None:
-    """Raise RefusedError unless this node has the `view_hash` of a leader."""
+    """Raise RefusedError unless this node's `view_hash` equals the leader's *view*."""
     if view != view_hash(cluster):
         raise RefusedError(f"{cluster.own.name} has a different view of the members or seats", code="view-differs")
 
@@ -42,7 +42,10 @@ def check_new(cluster: ClusterState, epoch: int) -> None:
 
 
 def enter(cluster: ClusterState, epoch: int, view: int) -> None:
-    """Refuse all frames from before *epoch*. Sync before telling the leader. Raises RefusedError, StoreError."""
+    """Raise this node's GC epoch to *epoch*, so that it refuses all frames from earlier epochs.
+
+    The caller must sync before it tells the leader. Raises RefusedError or StoreError.
+    """
     check_view(cluster, view)
     check_new(cluster, epoch)
     if not cluster.clock.accepts_epoch(epoch):
@@ -76,15 +79,15 @@ def obstacle(task: BackgroundTask) -> str | None:
 
 
 def follow_refusal(cluster: ClusterState, error: DynafastError | None, before: int) -> int:
-    """Return the peer's round number if it refused a frame because the frame's number was lower, else 0.
+    """Return the peer's GC epoch if it refused a frame because the frame's epoch was lower, else 0.
 
-    As a rule the round soon reaches this node too, and the frames sent after that are accepted. If a second frame is
-    refused because of the same number, this node raises its own number to it. That round then fails, since this node
-    cannot agree to it any more.
+    Usually the barrier or collection that began the epoch soon reaches this node too, and the frames sent after that
+    are accepted. If a second frame is refused because of the same epoch, this node raises its own epoch to match. That
+    barrier or collection then fails, since this node cannot agree to it any more.
 
     Args:
         cluster: the state of this node.
-        error: how the peer answered; None: without an error.
+        error: the error in the peer's response, or None.
         before: what this function returned for the last refused frame.
     """
     if not (isinstance(error, RequestError) and error.code == "stale-round"):

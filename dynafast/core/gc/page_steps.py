@@ -20,8 +20,8 @@ from dynafast.errors import BadRequestError, DynafastError, RefusedError, Reques
 from dynafast.protocol import Op
 
 TIMEOUT_MS = 3_000
-WINDOW_PAGES = 4  # that a leader has in flight in each phase
-WAITING_MAX = 512  # steps, above which those of peers are refused
+WINDOW_PAGES = 4  # pages that a leader has in flight in each phase
+WAITING_MAX = 512  # if this many steps wait, further ones from peers are refused
 
 Step = Callable[..., object]  # gets the id of the leader and the fields of the request, and returns the result
 Respond = Callable[[Any, RequestError | None], None]
@@ -57,7 +57,7 @@ class Responses:
 
 
 class PageSteps(Component):
-    """The steps that wait at this node."""
+    """Queues the steps at this node, runs them one at a time, and sends steps to other replicas."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -92,7 +92,7 @@ class PageSteps(Component):
             self.runner.admission.collect(self._run_first)
 
     def _run_first(self) -> None:
-        self.runner.requests.commit()  # a step may use the reserve, which the staged writes of clients may not
+        self.runner.requests.commit()  # a step may use the store's reserve, but the staged writes of clients may not
         try:
             self._waiting[0][1]()
         finally:  # `Admission` reports a refused write and carries on, so the queue must too

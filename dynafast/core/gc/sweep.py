@@ -1,11 +1,12 @@
 """Deletes the records that have expired, and finds those that garbage collection may delete, from the expiry index.
 
-Values with a TTL expire in great numbers, and also while a member is away. So they go without an agreement. A record
-knows when everything that it has ever held has expired (`Record.last`). Each node then deletes the record by itself. A
-copy that is still in flight has expired too, wherever it arrives, and is not merged (`Replica.is_over`).
+Values with a TTL expire in great numbers, and also while a member is away. So they are deleted without an
+agreement. A record knows when everything that it has ever held has expired (`Record.last`). Each node then deletes the
+record by itself. A copy that is still in flight has expired too, wherever it arrives, and is not merged
+(`Replica.is_over`).
 
 This rests on clocks. Nodes tell each other their timestamps in heartbeats and when they connect, and follow the one
-that is ahead. MARGIN_MS covers the time until a peer has heard it.
+that is ahead. MARGIN_MS covers the time that a timestamp takes to reach a peer.
 
 May not: delete anything that a client could still see anywhere. The simulator has an injected bug for each safeguard:
 `ends-apart`, `ended-put`, `end-of-newest` and `endless-context`.
@@ -26,7 +27,7 @@ from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import StoreError
 
-MARGIN_MS = 6_000  # longer than a connection lasts whose other end is silent
+MARGIN_MS = 6_000  # longer than it takes to close a connection to a silent peer
 REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
 CANDIDATE_NS = 100_000  # plus this for each of them, so that a mass deletion is not read again and again,
 REVIEW_MAX_NS = 600_000_000_000  # but no more than this
@@ -54,9 +55,9 @@ class Sweep(BackgroundTask):
         self._waiting = False  # whether the next step waits for a gap, or for its records
         self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
         self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
-        self._again = False  # whether seats have moved since it began
+        self._again = False  # whether seats have moved since the last pass began
         self._reviewed_ns = 0  # when the last pass ended
-        self._was_blocked = False  # whether GC has had to wait for a member since it began
+        self._was_blocked = False  # whether GC has had to wait for a member since the last pass began
         self._lowered = self._warned_ns = 0  # `Replica.lowered` at the last warning, and when that was
 
     def changed(self, partitions: set[int]) -> None:
@@ -68,7 +69,7 @@ class Sweep(BackgroundTask):
         return {"expired": self.cluster.replica.gc.expired}
 
     def tick(self, now_ns: int) -> None:
-        """Read some more pages. Only GC may forget a rank, so warn if a write has done that."""
+        """Read some more pages. Also warn if a write has lowered the rank of its key: only GC may forget a rank."""
         if (lowered := self.cluster.replica.lowered) > self._lowered and now_ns >= self._warned_ns + WARNING_NS:
             self.runner.trace("rank.lowered", writes=lowered - self._lowered)
             self._lowered, self._warned_ns = lowered, now_ns
@@ -108,7 +109,7 @@ class Sweep(BackgroundTask):
             self._step(prefetched=prefetched)
 
     def _prefetch(self, now: int) -> bool:
-        """Have threads load the records of the next step, and take that step afterwards. False: it needs none."""
+        """Have threads load the records of the next step, and then take it. Return False if none need loading."""
         gc, after = self.cluster.replica.gc, self._review_position()
         keys = gc.keys_to_sweep(now) + ([] if after is None else gc.keys_to_review(after))
         wanted = [key for key in keys if key not in self._prefetched]  # a page may take several steps
@@ -119,7 +120,10 @@ class Sweep(BackgroundTask):
         return self._waiting
 
     def _review_position(self) -> bytes | None:
-        """Begin a pass through the candidates if one is due. Return where it continues; None: that is of no use now."""
+        """Return where the pass through the candidates continues, and begin a pass if one is due.
+
+        Return None if no pass is due, or if it must wait for `PageCollection` or `Backlog`.
+        """
         if self._after is None:
             if not (self._again or self._is_review_due()):
                 return None
@@ -127,7 +131,11 @@ class Sweep(BackgroundTask):
         return None if self._collection.is_behind or self._backlog.is_counting else self._after
 
     def _is_review_due(self) -> bool:
-        """While a member is away, a pass helps only expired values. Once it is back, the tombstones need one."""
+        """Whether to begin a pass through the candidates.
+
+        While a member is away, no tombstone can be collected, so a pass helps only expired values. Once the member is
+        back, the tombstones need a pass.
+        """
         waited_ns = self.runner.now_ns - self._reviewed_ns
         if not REVIEW_NS <= waited_ns < REVIEW_MAX_NS:
             return waited_ns >= REVIEW_MAX_NS

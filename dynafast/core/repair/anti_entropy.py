@@ -3,7 +3,7 @@
 Source: Dynamo (SOSP 2007), section 4.7. Two nodes that hold seats of the same partitions regularly compare the roots of
 all these partitions. If the roots of a partition differ twice in a row, the nodes go down its tree, compare keys with
 digests in the leaves that differ, and only then exchange records, in both directions. A root that differs only once
-may be a write on its way.
+may be due to a write in flight.
 
 Rules that this file owns:
 
@@ -13,10 +13,10 @@ Rules that this file owns:
 * A large leaf is narrowed down (module `pieces`), and only the ranges that differ are listed.
 * A record that another node is sending already is left for the next comparison (module `offers`).
 * A tree that is still being built is not compared.
-* Records travel with the round number of tombstone collection that their sender had when it read them. This node does
-  not merge records with a lower number than its own.
+* Records travel with the GC epoch that their sender had when it read them. This node does not merge records whose epoch
+  is lower than its own.
 * A tombstone that the peer lacks may just have been collected there. This node sends it only if the peer still lacks it
-  some seconds later. A record that a round has taken away is not merged again (`KeyCollection.reaped`).
+  some seconds later. A record that GC has deleted is not merged again (`KeyCollection.reaped`).
 """
 
 from collections.abc import Callable, Generator, Sequence
@@ -62,7 +62,7 @@ class Pair:
         self.comparing = False  # whether roots are being compared
         self.left = 0  # partitions still to be repaired before the next comparison
         self.failure = ""  # why the last attempt failed, kept until all is equal: each reason is logged once
-        self.refused = 0  # the round number because of which the peer last refused a message
+        self.refused = 0  # the peer's GC epoch when it last refused a message; see `follow_refusal`
         self.whole = True  # whether the last comparison covered all shared partitions
         self.moved = 0  # records exchanged since the last comparison
         self.differing: frozenset[int] = frozenset()  # partitions whose roots differed in the last comparison
@@ -90,11 +90,11 @@ class AntiEntropy(BackgroundTask):
             pair.next_ns = self.runner.now_ns + self.runner.jitter(PERIOD_MIN_NS)
 
     def changed(self, partitions: set[int]) -> None:
-        """Find the pairs anew at the next tick, since seats have moved."""
+        """Recompute the pairs at the next tick, since seats have moved."""
         self._outdated = self._outdated or bool(partitions)
 
     def tick(self, now_ns: int) -> None:
-        """Start the comparisons that are due, and continue the repairs under way."""
+        """Start the comparisons that are due, and continue the repairs in progress."""
         self._conversations.tick()
         while self._queue and not self._conversations.full:
             self._mend(*self._queue.pop())
@@ -249,7 +249,7 @@ class AntiEntropy(BackgroundTask):
                     records = yield from self._read(pair, partition, take[:MESSAGE_RECORDS_MAX])
                     for key, record in records:
                         if record is None or not record.context:
-                            continue  # the peer's copy is damaged, or gone since it was listed
+                            continue  # the peer's copy is corrupt, or gone since it was listed
                         if self._merge(pair, partition, key, record) != theirs[key]:
                             give.append(key)
                     take = take[len(records) :]
@@ -272,7 +272,7 @@ class AntiEntropy(BackgroundTask):
         try:
             merged = self.cluster.replica.merge(key, record)
         except CorruptRecordError:
-            return None  # this node's copy is damaged: `CorruptionRepair` replaces it
+            return None  # this node's copy is corrupt: `CorruptionRepair` replaces it
         pair.moved += 1
         return merged.digest()
 

@@ -1,11 +1,11 @@
-"""Heals a node that has a corrupt SST file, from its peers.
+"""Repairs a node that has a corrupt SST file, with the copies of its peers.
 
 Merely removing the file would uncover older values whose deletions it held. So every partition that the file spans is
 deleted first, and streamed again by `TransferReceiver`:
 
 1. Push what only this node has, as far as it can be read, to the other seats.
-2. Make sure that all other seats are served, one of them from intact files, and that no other node is at this step: two
-   nodes that give up the same partition would each wait for the other's consent.
+2. Make sure that all other seats are served, at least one of them from intact files. Also make sure that no other node
+   is at this step: two nodes that give up the same partition would each wait for the other's consent.
 3. Check that the file is still corrupt, since a sector may be readable again. Then, in one batch, give the seats to
    nobody and delete the partition. The GC epoch rises, since votes for atomic keys are lost. Identity and hints stay.
 4. Once that is durable for all these partitions, have the store discard the file.
@@ -56,7 +56,7 @@ class FileRepair(BackgroundTask):
         self._discarding: set[CorruptFile] = set()
         self._giving_up = False  # steps 2 and 3
         self._reason = ""  # why the last attempt has not given up all its partitions
-        self._turn = 0  # attempts so far; each begins elsewhere, so that a partition that must wait blocks no other
+        self._turn = 0  # attempts so far. Each begins at another partition, so that one that must wait blocks no other
         self._next_ns = 0
 
     def tick(self, now_ns: int) -> None:
@@ -90,9 +90,8 @@ class FileRepair(BackgroundTask):
                 else replica.corrupt_partitions.intersection(self._span(file))
             )
             for partition in sorted(affected):
-                replica.corrupt_partitions.discard(
-                    partition
-                )  # a scan can meet the corrupt block even beneath a range deletion
+                # A scan can meet the corrupt block even beneath a range deletion.
+                replica.corrupt_partitions.discard(partition)
                 replica.trees.rebuild(partition)
             del self._left[file]
             if file in self._discarding:
@@ -107,7 +106,7 @@ class FileRepair(BackgroundTask):
         self.runner.component(Alarms).disk = [self._warning(file) for file in files]
 
     def _still_corrupt(self, partitions: list[int]) -> list[int]:
-        """Have the store check its verdicts again, and return those of *partitions* that must still be given up."""
+        """Have the store recheck its corrupt files, and return those of *partitions* that must still be given up."""
         self.cluster.store.recheck_files()
         self._follow(self.cluster.store.corrupt_files)
         due = self.cluster.replica.corrupt_partitions.union(*self._left.values())
@@ -151,7 +150,7 @@ class FileRepair(BackgroundTask):
             self._next_ns = self.runner.now_ns + self.runner.jitter(RETRY_NS)
 
     def _give_up(self, partitions: list[int]) -> Conversation:
-        """Give up those of *partitions* for which it is safe. Raises DynafastError with what another one waits for."""
+        """Give up those of *partitions* for which it is safe. If one must wait, raise DynafastError with the reason."""
         cluster = self.cluster
         ready = [partition for partition in partitions if cluster.view.own[partition] and not self._obstacle(partition)]
         peers = {peer.id: peer for partition in ready for peer in self._others(partition)}
@@ -205,7 +204,10 @@ class FileRepair(BackgroundTask):
                 raise
 
     def _clear(self, partitions: list[int]) -> None:
-        """Give this node's seats of *partitions* to nobody, and delete their records. `TransferReceiver` claims the seats back."""
+        """Give this node's seats of *partitions* to nobody, and delete their records.
+
+        `TransferReceiver` claims the seats back later.
+        """
         cluster, replica = self.cluster, self.cluster.replica
         seats = [seat for seat in cluster.own_seats() if seat.partition in partitions]
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
@@ -246,7 +248,7 @@ class FileRepair(BackgroundTask):
 
 
 def _corrupt_at(peer: Peer, status: object) -> set[int]:
-    """Return the partitions that *peer* has in corrupt files, from its answer to STATUS.
+    """Return the partitions that *peer* has in corrupt files, from its response to STATUS.
 
     Raises:
         DynafastError: the peer is giving partitions up itself.

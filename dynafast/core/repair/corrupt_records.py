@@ -1,17 +1,18 @@
-"""Repairs damaged records: replaces a record that cannot be read with the copies of the other seats.
+"""Repairs corrupt records: replaces a record that cannot be read with the copies of the other seats.
 
-A damaged record is no answer, never "not found": it may have been the second copy of an acknowledged write. So this
-node replaces it only once *every* other seat of its partition has answered. The merge of their copies takes its place:
-no quorum of them could answer more. If no other seat has the record, nor a damaged copy, this node forgets it.
+A corrupt record counts as no response, and never as "not found": it may have been the second copy of an acknowledged
+write. So this node replaces it only once *every* other seat of its partition has responded. The merge of their copies
+takes its place, since no quorum of them could return more. If no other seat has the record, not even a corrupt copy,
+this node forgets it.
 
-If the copy of another seat is missing too, because it is damaged or the seat has no owner, the remaining seats may all
+If the copy of another seat is missing too, because it is corrupt or the seat has no owner, the remaining seats may all
 lack an acknowledged write. Then this node also asks all members for copies that they still keep without a seat. If no
-copy is intact, the record stays damaged until a peer offers one, which is then taken as it is.
+copy is intact, the record stays corrupt until a peer offers one, which is then taken as it is.
 
 If not even the keys of a range can be read, `dynafast.core.repair.corrupt_files` gives the partition up.
 
-What this node has promised and accepted for the atomic keys is lost with their records. So it first begins a new round,
-and each other seat takes that over before its copy is compared. Then no agreement can count the earlier votes any more.
+What this node has promised and accepted for an atomic key is lost with its record. So it first begins a new GC epoch,
+and each other seat adopts that epoch before its copy is compared. After that, no agreement can count the earlier votes.
 """
 
 from collections.abc import Generator
@@ -36,28 +37,28 @@ LOOK_NS = 200_000_000
 RETRY_NS = 1_000_000_000
 CONVERSATIONS_MAX = 4
 LOST_MAX = 100_000
-NOBODY = bytes(NODE_ID_SIZE)  # no member: what is given to it may be claimed back
+NOBODY = bytes(NODE_ID_SIZE)  # the id of no member. A seat that is given to it may be claimed back
 
 
 class CorruptionRepair(BackgroundTask):
-    """Replaces the damaged records of this node."""
+    """Replaces the corrupt records of this node."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._conversations = Conversations(runner, CONVERSATIONS_MAX)
-        self._queue: list[bytes] = []  # object keys of damaged records, the next one last
+        self._queue: list[bytes] = []  # object keys of corrupt records, the next one last
         self._lost: set[bytes] = set()  # keys of which no seat has an intact copy
-        self._told: set[int] = set()  # partitions given up whose other seats have taken over a new round
-        self._telling: set[int] = set()  # partitions given up of which the other seats are being asked to do so
+        self._told: set[int] = set()  # partitions that were given up, and whose other seats have adopted the new epoch
+        self._telling: set[int] = set()  # those whose other seats are being asked to adopt it
         self._next_ns = 0
         self._retry_ns = 0
 
     def tick(self, now_ns: int) -> None:
-        """Start the repairs that are due. Costs next to nothing while no record is damaged."""
+        """Start the repairs that are due. Costs next to nothing while no record is corrupt."""
         replica = self.cluster.replica
         self._conversations.tick()
         if self._lost:
-            self._lost &= replica.corrupt_keys  # a repaired one may be damaged again, and have intact copies by then
+            self._lost &= replica.corrupt_keys  # a repaired one may be corrupt again, and have intact copies by then
         if not (replica.corrupt_keys or self.cluster.given) or now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
@@ -78,9 +79,10 @@ class CorruptionRepair(BackgroundTask):
         return {"damaged": len(self.cluster.replica.corrupt_keys)}
 
     def heals(self, partition: int) -> bool:
-        """Whether this node may not take a seat of a partition yet, since the votes that it has lost may still count.
+        """Whether this node must wait before it takes a seat of *partition*, since votes that it lost may still count.
 
-        It has damaged records there that the copies of the seats may still replace, or has given the partition up.
+        That is so while it has corrupt records there that the other seats' copies may still replace. It is also so if
+        it has given the partition up, and the other seats have not adopted the new GC epoch yet.
         """
         damaged = self.cluster.replica.corrupt_keys
         if partition in self._given_up() - self._told:
@@ -88,7 +90,7 @@ class CorruptionRepair(BackgroundTask):
         return bool(damaged) and any(self.cluster.partition_of(key) == partition for key in damaged - self._lost)
 
     def offer(self, object_key: bytes, record: Record) -> bool:
-        """Replace a damaged record with that of a peer, if no seat has an intact copy; return whether it was replaced.
+        """Replace a corrupt record with that of a peer, if no seat has an intact copy; return whether it was replaced.
 
         If not, this node soon compares the copies of the seats again, and the peer offers its record again later.
         """
@@ -108,7 +110,7 @@ class CorruptionRepair(BackgroundTask):
         self._conversations.start(self._compare(object_key), done)
 
     def _compare(self, object_key: bytes) -> Conversation:
-        """Ask every other seat for its copy of a record, and replace the damaged one with the merge of them."""
+        """Ask every other seat for its copy of a record, and replace the corrupt one with the merge of them."""
         replica = self.cluster.replica
         partition = self.cluster.partition_of(object_key)
         if object_key not in replica.corrupt_keys:
@@ -126,7 +128,7 @@ class CorruptionRepair(BackgroundTask):
                 continue
             record = yield from self._copy_at(peer, partition, object_key)
             response = yield Ask(peer, Op.ROOTS, [[partition]])
-            [(_, seats)] = roots_of(response, 1)  # asked for after the record, which speaks for these seats
+            [(_, seats)] = roots_of(response, 1)  # asked after the record, so that the record counts for these seats
             unseen &= ~seats
             if record is None:
                 corrupt_too += 1
@@ -135,7 +137,7 @@ class CorruptionRepair(BackgroundTask):
             answered = True
             found = found.merge(record)
         lost = sum(1 << seat for seat in self.cluster.seats.lost.get(partition, {}))  # the seats of removed nodes
-        # A seat that was given to this node cannot answer either: it is taken only once the record is repaired.
+        # A seat that was given to this node cannot respond either: it is taken only once the record is repaired.
         silent = unseen & ~lost & ~self._seats_coming(partition)
         if silent:
             raise DynafastError(f"no response for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
@@ -145,7 +147,7 @@ class CorruptionRepair(BackgroundTask):
             return  # replaced, or dropped with its partition, meanwhile
         with suppress(CorruptRecordError):  # a bad sector may be readable again, and hold the only copy of a write
             found = found.merge(replica.read(object_key) or Record())
-        # If the other seats answer that they have nothing, no quorum ever acknowledged the record, or a round took it.
+        # If the other seats all have nothing, then no quorum ever acknowledged the record, or GC has deleted it.
         if not found.context and (corrupt_too or not answered):
             if len(self._lost) < LOST_MAX:
                 self._lost.add(object_key)
@@ -158,12 +160,12 @@ class CorruptionRepair(BackgroundTask):
         self.runner.trace("record.healed", key=object_key[8:72], copies=intact, corrupt_too=corrupt_too)
 
     def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:
-        """Return the copy that a peer has of a record, empty if it has none; None if its copy is damaged too.
+        """Return a peer's copy of a record: an empty record if it has none, and None if its copy is corrupt too.
 
-        The peer takes over the round of this node first.
+        The peer first adopts this node's GC epoch.
 
         Raises:
-            DynafastError: the peer cannot be asked now, or does not know the round yet.
+            DynafastError: the peer cannot be asked now, or has not reached that epoch yet.
         """
         if not peer.usable:
             raise DynafastError(f"waiting for {peer.name}")
@@ -205,7 +207,7 @@ class CorruptionRepair(BackgroundTask):
         return {p for p, gifts in given.items() if any(owner == NOBODY for owner, _ in gifts.values())}
 
     def _tell_epoch(self, partition: int) -> Conversation:
-        """Have the other seats of a partition take over the round that began when this node gave it up."""
+        """Have the other seats of a partition adopt the GC epoch that began when this node gave it up."""
         position = -(-(partition << 64) // self.cluster.facts.partitions)
         key = position.to_bytes(8, "big") + b"-"  # any key of the partition will do
         for peer, _ in self.cluster.view.seats(partition):
@@ -218,9 +220,9 @@ class CorruptionRepair(BackgroundTask):
             self._told.add(partition)
 
     def begin_epoch(self) -> None:
-        """Take a new round number. This node has forgotten what it has promised and accepted for some atomic keys.
+        """Begin a new GC epoch, because this node has forgotten what it promised and accepted for some atomic keys.
 
-        The other seats take the number over before they answer, and then accept nothing that goes with an older one.
+        The other seats adopt the epoch before they respond, and then accept nothing that carries an older one.
         """
         replica = self.cluster.replica
         replica.raise_epoch(max(replica.epoch + 1, self.runner.requests.time))

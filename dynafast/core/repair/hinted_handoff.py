@@ -1,15 +1,15 @@
 """Hinted handoff: delivers the records that this node keeps for other nodes, once these can be reached.
 
 Source: Dynamo (SOSP 2007), section 4.6. A hint is a pointer to the record of its key, so a delivery (MERGE) carries the
-newest state (`HintedHandoff._send`). `Hints.end` ends a hint when one of these things has happened:
+newest state (`HintedHandoff._send`). `Hints.end` removes a hint when one of these things has happened:
 
-* Its target has merged and flushed the record, and the record has not changed since it was sent (`_delivered`).
-* This node leaves, and another node has taken the hint over by a request HINT (`Leave`).
+* Its target has merged and synced the record, and the record has not changed since it was sent (`_delivered`).
+* This node is leaving, and has passed the hint to another node in a HINT request (`Leave`).
 * There is no record any more.
 
-If its target is no member any more, or no replica of the key, hints for the present replicas replace the hint
-(`_readdress`). If the record is damaged, and no other replica has anything under its key, the hint goes together with
-the record (`CorruptionRepair`).
+If its target is no longer a member, or no longer a replica of the key, the hint is replaced by hints for the present
+replicas (`_readdress`). If the record is corrupt, and no other replica has anything under its key, the hint is deleted
+together with the record (`CorruptionRepair`).
 
 A pass goes through the hints for one target in the order of their keys. The next pass begins with the first hint again,
 about a second later if this one had to skip any.
@@ -27,7 +27,7 @@ from dynafast.core.repair.offers import Offers
 from dynafast.errors import CorruptRecordError, DynafastError, StoreError
 
 LOOK_NS = 50_000_000
-MESSAGES_MAX = 4  # under way to one target
+MESSAGES_MAX = 4  # in flight to one target
 BYTES_MAX = 1024 * 1024  # with more in flight to one target, the next message waits: requests queue behind them
 RETRY_NS = 1_000_000_000  # after a pass that skipped hints
 
@@ -41,10 +41,10 @@ class Delivery:
         self.after = b""  # the object key up to which this pass has come
         self.all_sent = False  # whether this pass has nothing more to send
         self.queued = False  # whether the next step waits for admission
-        self.asked = 0  # messages that are not answered yet
+        self.asked = 0  # messages in flight
         self.asked_bytes = 0  # of their records
         self.skipped = 0  # hints that this pass skipped
-        self.refused_epoch = 0  # the round number because of which the target last refused a message
+        self.refused_epoch = 0  # the target's GC epoch when it last refused a message; see `follow_refusal`
         self.next_ns = 0  # when the next pass may begin
         self.reason: str | None = None  # why hints wait
 
@@ -178,7 +178,7 @@ class HintedHandoff(BackgroundTask):
         self.runner.component(Offers).deliver(peer, partition, packed, done)
 
     def _delivered(self, delivery: Delivery, items: list[tuple[bytes, bytes, int]], merged: list[Any]) -> None:
-        """End the hints whose records the target has merged and flushed, unless a record has changed since."""
+        """Remove the hints whose records the target has merged and synced, unless a record has changed since."""
         for (key, _, digest), response in zip(items, merged, strict=True):
             if response is None:
                 self._note(delivery, "the target is still receiving the record or its partition", 1)

@@ -4,8 +4,8 @@ A node that was away is sent its hints while anti-entropy runs with each other r
 would send the same records. So a sender first offers large records by their digests (OFFER). The receiver accepts each
 from one sender, and tells the others to try again later. By then it has the record, and says so.
 
-"I have it" ends a hint, just as the response to MERGE does. So it needs a seat, the same digest, and a sync. The
-simulator's injected bug for that is `offer-before-sync`.
+The verdict HAVE lets the sender remove its hint, just as the response to MERGE does. So the receiver gives it only if
+it serves a seat, has the same digest, and has synced. The simulator's injected bug for that is `offer-before-sync`.
 """
 
 from collections.abc import Callable, Iterator
@@ -51,7 +51,8 @@ class Offers(BackgroundTask):
     def deliver(self, peer: Peer, partition: int, packed: Packed, done: Done) -> None:
         """Have *peer* merge the records that it lacks. Then call ``done(digests, error)``.
 
-        Each record gets the digest of what a seat of the peer has synced, or None if it must be sent again later.
+        *digests* has an item for each record: the digest of what the peer has synced as a replica, or None if the
+        record must be sent again later.
         """
         send_all = [Verdict.SEND] * len(packed.items)
         least = NARROW_OFFER_BYTES if self.runner.progress.is_narrow(peer, self.runner.now_ns) else OFFER_BYTES

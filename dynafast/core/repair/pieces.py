@@ -1,7 +1,7 @@
-"""Finds the keys in which a leaf of a Merkle tree differs from a peer's, at a cost that follows the difference.
+"""Finds the keys in which a leaf of a Merkle tree differs from a peer's, at a cost proportional to the difference.
 
-The number of leaves is fixed, so they grow with the data, and all items of a key share one. A comparison narrows a leaf
-down to ranges of keys, in up to three stages:
+The number of leaves is fixed, so leaves grow with the data. Besides, all items of a key share one leaf. A comparison
+narrows a leaf down to ranges of keys, in up to three stages:
 
 1. Both nodes keep the sums of a large leaf's pieces (`dynafast._ext.data.pieces`). They compare groups of pieces, then
    smaller groups inside those that differ, and read no record for that.
@@ -27,9 +27,9 @@ from dynafast.core.repair.responses import keys_of
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, is_uint
 
-GROUPS_MAX = 32  # of pieces, in one response
+GROUPS_MAX = 32  # groups of pieces in one response
 RUN_KEYS = 32
-PAGE_KEYS = 1000  # read at once; `Trees.keys` corrects the hash of a leaf that it reads as a whole
+PAGE_KEYS = 1000  # keys read at once; `Trees.keys` corrects the hash of a leaf that it reads as a whole
 SPARSE_LEAVES = 32  # if more leaves differ,
 SPARSE_KEYS = 8  # and they have fewer keys than this, listing the whole partition is cheaper than asking for each
 
@@ -46,7 +46,7 @@ Visit = Callable[[Range], Conversation]
 
 
 class DigestPage(NamedTuple):
-    """Object key -> digest of what both nodes have in the first part of a range, and the *rest* of the range if any."""
+    """What each node has in the first part of a range, as object key -> digest, and the *rest* of the range if any."""
 
     theirs: dict[bytes, int]
     ours: dict[bytes, int]
@@ -190,7 +190,7 @@ def _common_parts(
 
 
 def _behind(keys: Range, key: bytes) -> Range | None:
-    """Return what is left of a range behind *key*."""
+    """Return what is left of a range after *key*."""
     return None if keys.last is not None and key >= keys.last else Range(key, keys.last)
 
 

@@ -1,4 +1,4 @@
-"""Parses and checks the answers of `SyncServer`: a node that compares replicas trusts no peer to be free of bugs."""
+"""Parses and checks the responses of `SyncServer`: a node that compares replicas trusts no peer to be free of bugs."""
 
 from dynafast._ext.data.record import Record
 from dynafast.errors import PeerProtocolError
@@ -9,10 +9,12 @@ ABSENT = Record()
 
 
 def roots_of(response: object, count: int) -> list[tuple[int | None, int]]:
-    """Return ``(root, seats as bits)`` for each partition of an answer to ROOTS. A root of None: the tree is not ready.
+    """Return ``(root, seats as bits)`` for each partition in a response to ROOTS.
+
+    The root is None if the tree is not ready.
 
     Raises:
-        PeerProtocolError: the answer is malformed. The other functions here raise it likewise.
+        PeerProtocolError: the response is malformed. The other functions here raise it likewise.
     """
     if isinstance(response, list) and len(response) == count:
         found: list[tuple[int | None, int]] = []
@@ -26,7 +28,7 @@ def roots_of(response: object, count: int) -> list[tuple[int | None, int]]:
 
 
 def keys_of(response: object) -> tuple[dict[bytes, int], bool]:
-    """Return ``({key: digest}, whether these are the last keys)`` of an answer to KEYS."""
+    """Return ``({key: digest}, whether these are the last keys)`` from a response to KEYS."""
     match response:
         case [_, [*items], bool(over)]:
             found: dict[bytes, int] = {}
@@ -41,9 +43,9 @@ def keys_of(response: object) -> tuple[dict[bytes, int], bool]:
 
 
 def records_of(response: object, keys: list[bytes]) -> tuple[int, list[tuple[bytes, Record | None]]]:
-    """Return ``(round, [(key, record), ...])`` of an answer to READ, which may cover only the first of *keys*.
+    """Return ``(epoch, [(key, record), ...])`` from a response to READ, which may cover only the first of *keys*.
 
-    An empty record means that the peer has none, None that the peer cannot read its record.
+    An empty record means that the peer has none. None means that the peer cannot read its record.
     """
     match response:
         case [epoch, [*items]] if is_uint(epoch) and 0 < len(items) <= len(keys):

@@ -4,12 +4,12 @@
 * `pull` pulls a whole partition page by page, from a cursor on.
 * `push` sends the peer the records that differ.
 
-After `catch_up` or `pull`, this node has merged everything that the peer had when the pass began, apart from damaged
-records. After `push`, the peer has merged and flushed everything that this node had. All three are parts of
+After `catch_up` or `pull`, this node has merged everything that the peer had when the pass began, apart from corrupt
+records. After `push`, the peer has merged and synced everything that this node had. All three are parts of
 conversations (`dynafast.core.background.conversation`), which wait for admission and are bounded in number.
 
-Anti-entropy has steps of its own: it works in both directions at once, and may leave a record for its next pass. But a
-seat may change hands only after all records have arrived.
+Anti-entropy does not use these functions. It works in both directions at once, and may leave a record for its next
+pass. These may not, since a seat changes hands only after all records have arrived.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,8 +30,8 @@ from dynafast.protocol import Op
 
 LEAVES = 256
 LEAF_DEPTH = 2
-FEW = 4  # a leaf with no more keys is sent without asking which of them the peer has: that is less work
-TRIES_MAX = 5  # reads of one page that the peer answers with a round number lower than this node's
+FEW = 4  # a leaf with at most this many keys is sent without asking which of them the peer has: that is less work
+TRIES_MAX = 5  # how often one page is read while the peer responds with a lower GC epoch than this node's
 
 
 class NotReadyError(DynafastError):
@@ -57,7 +57,7 @@ def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -
     """Pull from *peer* the records that differ, found by comparing the leaves of both trees.
 
     Raises:
-        NotReadyError: one of the trees is not built yet. DynafastError: the peer did not answer, or refused.
+        NotReadyError: one of the trees is not built yet. DynafastError: the peer did not respond, or refused.
     """
     theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES])
     ours = task.cluster.replica.trees.level(partition, LEAF_DEPTH, 0, LEAVES)
@@ -100,7 +100,7 @@ def pull(
 
 
 def push(task: BackgroundTask, peer: Peer, partition: int) -> Conversation:
-    """Send *peer* the records that differ, until it has merged and flushed all of them in a seat.
+    """Send *peer* the records that differ, until it has merged and synced all of them as a replica.
 
     Raises:
         NotReadyError: one of the trees is not built yet. RefusedError: the peer could not take a record into a seat.
@@ -154,7 +154,7 @@ def _take_page(
         try:
             held = replica.read(key)
         except CorruptRecordError:
-            _skip(task, peer, key)  # this node's copy is damaged: `CorruptionRepair` replaces it
+            _skip(task, peer, key)  # this node's copy is corrupt: `CorruptionRepair` replaces it
             continue
         if held is None or held.digest() != digest:
             wanted.append(key)
@@ -164,7 +164,7 @@ def _take_page(
         response = yield Ask(peer, Op.READ, [partition, asked, replica.epoch])
         number, records = records_of(response, asked)
         passed.size += sum(len(item) for item in response[1] if item)
-        if number < replica.epoch:  # a round may have deleted these records since the peer read them
+        if number < replica.epoch:  # GC may have deleted these records since the peer read them
             tries += 1
             if tries >= TRIES_MAX:
                 raise RefusedError(f"{peer.name} sent records of GC epoch {number}", code="stale-round")
@@ -175,7 +175,7 @@ def _take_page(
         for key, record in records:
             if record is None:
                 _skip(task, peer, key)
-            elif record.context:  # else a round has deleted the record since it was listed
+            elif record.context:  # else GC has deleted the record since it was listed
                 try:
                     replica.merge(key, record)
                 except CorruptRecordError:
@@ -185,7 +185,7 @@ def _take_page(
 
 
 def _skip(task: BackgroundTask, peer: Peer, key: bytes) -> None:
-    """Report a damaged record and go on, so that it does not hold up the partition. Comparing replicas repairs it."""
+    """Report a corrupt record, which is skipped so that it does not hold up the partition. It is repaired later."""
     task.runner.trace("transfer.skipped", key=key[:72], source=peer.name)
 
 

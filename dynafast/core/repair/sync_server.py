@@ -1,14 +1,13 @@
-"""Answers peers that compare, read or send records in bulk: for anti-entropy, transfers, drops and hinted handoff.
+"""Serves peers that compare, read or send records in bulk: for anti-entropy, transfers, drops and hinted handoff.
 
 Rules that this file owns:
 
 * What this node says of its records is on disk, since other nodes delete records or count seats on the strength of it.
-  So answers about content (ROOTS, TREE, KEYS) and about merged records (MERGE, HINT) leave after a flush that covers
-  them.
+  So responses about content (ROOTS, TREE, KEYS) and about merged records (MERGE, HINT) leave only after a sync that
+  covers them.
 * TREE, KEYS, PIECES, READ, OFFER and MERGE are refused (``no-seat``) for a partition that this node does not keep.
-* A record that cannot be read is neither there nor absent: an answer to READ has ``false`` for it.
-* Frames with records carry a round number of tombstone collection. This node refuses a frame whose number is lower than
-  its own (``stale-round``).
+* A record that cannot be read is neither there nor absent: a response to READ has ``false`` for it.
+* Frames with records carry a GC epoch. This node refuses a frame whose epoch is lower than its own (``stale-round``).
 """
 
 from typing import Any
@@ -27,12 +26,12 @@ from dynafast.core.repair.responses import ROOTS_MAX
 from dynafast.errors import CorruptRecordError, HintsFullError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Op, is_uint
 
-RESPONSE_KEYS_MAX = 1000  # in one answer to KEYS
+RESPONSE_KEYS_MAX = 1000  # in one response to KEYS
 REQUEST_RECORDS_MAX = 256  # in one READ, OFFER, MERGE or HINT
 
 
 class SyncServer(RequestHandler):
-    """Answers ROOTS, TREE, KEYS, PIECES, READ, OFFER, MERGE and HINT."""
+    """Handles ROOTS, TREE, KEYS, PIECES, READ, OFFER, MERGE and HINT."""
 
     def ops(self) -> Ops:
         """See `Component`."""
@@ -71,7 +70,7 @@ class SyncServer(RequestHandler):
         self.runner.when_synced(lambda: connection.reply(id, hashes))
 
     def _keys(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """KEYS [partition, leaf or null, after or null, limit] -> [round, [[object key, digest], ...], done]."""
+        """KEYS [partition, leaf or null, after or null, limit] -> [epoch, [[object key, digest], ...], done]."""
         match fields:
             case [partition, leaf, after, limit] if (
                 self._is_partition(partition)
@@ -103,10 +102,10 @@ class SyncServer(RequestHandler):
         self.runner.when_synced(lambda: connection.reply(id, response))
 
     def _read(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """READ [partition, object keys, round] -> [round, [record, null or false, ...]].
+        """READ [partition, object keys, epoch] -> [epoch, [record, null or false, ...]].
 
-        The answer may cover only the first keys. If *epoch* is higher than this node's own number, this node first
-        raises its number to it, so that the asker may merge the records.
+        The response may cover only the first keys. If *epoch* is higher than this node's GC epoch, this node adopts it
+        first, so that the asker may merge the records.
         """
         replica = self.cluster.replica
         match fields:
@@ -129,7 +128,7 @@ class SyncServer(RequestHandler):
     def _reply_later(self, connection: Connection, id: int, keys: list[bytes]) -> None:
         try:
             connection.reply(id, self._records(keys))
-        except StoreError as error:  # after a flush, no caller turns the error into an answer
+        except StoreError as error:  # this runs after a sync, where no caller turns the error into a response
             connection.fail(id, "store-error", str(error))
 
     def _records(self, keys: list[bytes]) -> list[object]:
@@ -150,7 +149,7 @@ class SyncServer(RequestHandler):
         return [replica.epoch, records]
 
     def _offer(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """OFFER [partition, round, [[object key, digest], ...]] -> [verdict, ...]. It is refused if MERGE would be."""
+        """OFFER [partition, epoch, [[object key, digest], ...]] -> [verdict, ...]. It is refused if MERGE would be."""
         match fields:
             case [partition, epoch, [*items]] if (
                 self._is_partition(partition)
@@ -172,7 +171,7 @@ class SyncServer(RequestHandler):
             connection.reply(id, verdicts)
 
     def _merge(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """MERGE [partition, round, [[object key, record], ...]] -> [digest of the result or null, ...].
+        """MERGE [partition, epoch, [[object key, record], ...]] -> [digest of the result or null, ...].
 
         Null means that no seat keeps the record. A target that still pulls the partition merges the record, but does
         not yet count as a replica of it.
@@ -202,7 +201,7 @@ class SyncServer(RequestHandler):
         self.runner.when_synced(lambda: connection.reply(id, merged))
 
     def _hint(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """HINT [round, [[target, object key, record], ...]] -> [digest of the result or null, ...].
+        """HINT [epoch, [[target, object key, record], ...]] -> [digest of the result or null, ...].
 
         A leaving node hands its hints on: from now on this node keeps these records for their targets. Null means that
         it does not.

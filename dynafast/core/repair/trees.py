@@ -11,10 +11,10 @@ from dynafast.storage.interface import Batch, Family
 
 JOURNAL_BYTES_PER_TREE = 2048  # a checkpoint begins once the journal is as large as all trees together
 CHECKPOINT_TREES = 64  # per tick
-KEYS_NS = 120_000_000_000  # a checkpoint also ends a journal that has held users' keys so long, to erase them
+KEYS_NS = 120_000_000_000  # a checkpoint also begins once the journal has held users' keys this long, to erase them
 SCRUB_PERIOD_MS = 7 * 86_400_000  # one pass through all partitions
 SCRUB_RECORDS = 64  # per tick: enough for some 2 billion records a week
-OVERDUE_MS = 3_600_000  # a record that has been due so long may be missing from the index
+OVERDUE_MS = 3_600_000  # a record that has been due for this long may be missing from the index
 
 _SCRUB = b"scrub"  # in `Family.META`: the next partition to scrub
 
@@ -67,7 +67,7 @@ class Checkpoints(BackgroundTask):
         self.journal_max = JOURNAL_BYTES_PER_TREE * cluster.facts.partitions
         self.trees_per_tick = CHECKPOINT_TREES
         self._next: int | None = None  # the partition at which the checkpoint continues; None: there is none
-        self._covers = 0  # the last journal entry that it makes needless
+        self._covers = 0  # the last journal entry that the checkpoint makes obsolete
         self._keyless_ns: int | None = None  # when the journal last had no keys
 
     def tick(self, now_ns: int) -> None:
@@ -96,7 +96,8 @@ class Checkpoints(BackgroundTask):
 class Scrub(BackgroundTask):
     """Reads every record about once a week, to find bit rot, wrong trees and records that the index has missed.
 
-    Each partition has an equal slot of the week. The position is stored, so restarts do not keep the last ones waiting.
+    Each partition has an equal slot of the week. The position is stored, so that the last partitions get their turn
+    even if the node restarts often.
     """
 
     urgent = True

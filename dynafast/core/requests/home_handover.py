@@ -8,9 +8,12 @@ is therefore refused. Updates wait meanwhile. A home that was paused for long en
 This is no consensus. A member that cannot be reached is not asked, and a claim that has waited for `PATIENCE_NS` is
 granted anyway. Writes then stay available, and concurrent updates can become siblings.
 
-A new home may have missed writes, so it reads a quorum before it decides. It *settles*, and saves that trip, after
-`PATIENCE_NS` if it reaches the partition's replicas, and every reachable member has since reported no hint for it.
-Other members may be down. If one of them holds a hint, that write can later become the sibling of an update.
+A new home may have missed writes, so it reads a quorum before it decides. Once it has *settled*, it saves that trip.
+It settles when `PATIENCE_NS` has passed, it reaches the partition's replicas, and every reachable member has reported
+since the handover that it has no hint for this node.
+
+Unreachable members are not waited for. If one of them holds a hint, that write can later become the sibling of an
+update.
 """
 
 from enum import IntEnum
@@ -65,7 +68,7 @@ class Handover(BackgroundTask):
         self._health = []
 
     def linked(self, _peer: Peer) -> None:
-        """The peer may have coordinated writes in this node's place while it had no connection."""
+        """Read quorums again: the peer may have coordinated writes in this node's place while they had no link."""
         self._unsettle()
 
     def tick(self, now_ns: int) -> None:

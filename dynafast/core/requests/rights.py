@@ -4,7 +4,8 @@ from dynafast._ext.keys import item_key, items_prefix
 from dynafast.errors import AccessDeniedError, BadRequestError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, RESERVED_PREFIX, database_prefix
 
-# What precedes the user's key in the stored key: in each Redis database, the last being `Client.atomic`; in other keys.
+# What precedes the user's key in a stored key: a mark for each Redis database, of which the last is also that of
+# `Client.atomic`, and then the empty mark of ordinary keys.
 _MARKS = (*(ATOMIC_PREFIX + database_prefix(number) for number in reversed(range(DATABASES_COUNT))), b"")
 _RESERVED = ATOMIC_PREFIX + RESERVED_PREFIX
 ITEM_MARKS = (ITEM_PREFIX, ATOMIC_PREFIX + ITEM_PREFIX)
@@ -27,7 +28,10 @@ def narrowed_items(wanted: bytes, prefix: bytes) -> bytes:
 
 
 def visible_prefix(wanted: object, prefix: bytes | None) -> bytes:
-    """Do as `narrowed` for the unchecked field of a request that applies it to the names of all kinds of key."""
+    """Do as `narrowed` for a request that applies one prefix to the names of all kinds of key.
+
+    *wanted* is the request's field as it arrived. Raises BadRequestError unless it is a byte string.
+    """
     if not isinstance(wanted, bytes):
         raise BadRequestError("the prefix must be a byte string")
     return _narrowed(wanted, [prefix or b""])
@@ -48,7 +52,10 @@ def stored_prefixes(prefix: bytes) -> tuple[bytes, ...]:
 
 
 def item_prefixes(prefix: bytes) -> tuple[bytes, ...]:
-    """Return what the ordinary items begin with that a plain prefix covers: by key, or under the empty key by name."""
+    """Return what the stored keys begin with of the ordinary items that a plain *prefix* covers.
+
+    It covers all items of a key that begins with it. Under the empty key, it covers the items whose names do.
+    """
     return items_prefix(prefix), item_key(b"", prefix)
 
 

@@ -1,13 +1,14 @@
 """Scans: list the keys of the cluster, or those with a prefix, in the order of the ring.
 
-One SCAN reads a bounded piece of the key space, and its answer has a cursor for the rest. The node that is asked reads
-each partition from R replicas and merges what they have, as a get does. The other replicas mostly say that they have
-the same as this node, since the roots of the Merkle trees are equal (SAME). Else they tell what they have (LIST). So a
-scan sees every key that a quorum had acknowledged before it began, and a key that is there all the time comes exactly
-once, whichever nodes serve it meanwhile. A scan that lists atomic keys reads a majority, whatever R is.
-A scan is background work: `Admission` limits it.
+One SCAN reads a bounded piece of the key space, and its response has a cursor for the rest. The node that is asked
+reads each partition from R replicas and merges what they have, as a get does. Usually the other replicas only confirm
+that the root of their Merkle tree equals this node's (SAME). Otherwise they list what they have (LIST).
 
-Items are listed only on request. Of a key whose items are not wanted a scan reads one page, and seeks past the rest.
+So a scan sees every key that a quorum had acknowledged before it began. A key that exists throughout the scan is listed
+exactly once, whichever nodes serve it meanwhile. A scan that lists atomic keys reads a majority, whatever R is. A scan
+is background work: `Admission` limits it.
+
+Items are listed only on request. If a key's items are not wanted, a scan reads one page of them and skips the rest.
 
 May not: write anything. Repair finds the replicas that differ.
 """
@@ -47,9 +48,9 @@ IDLE_COUNT = 256  # the same while there are next to no requests that could wait
 EXAMINED_MAX = 512  # records that one SCAN reads, from each replica
 IDLE_EXAMINED_MAX = 8192  # the same for keys without values, while there are next to no requests
 SCAN_PARTITIONS_MAX = 64  # partitions that one SCAN looks into, by default
-PAGE_NS = 500_000_000  # after which the answer ends: it must come in time also while a scan has little room
-SIZE_MAX = 1024 * 1024  # bytes of values after which the answer ends; clients then read those of atomic keys
-LISTED_SIZE = 16 * 1024  # what a key of another node counts, whose size is not known
+PAGE_NS = 500_000_000  # a page ends after this time, so that the response is not late even if scans get little budget
+SIZE_MAX = 1024 * 1024  # bytes of values after which a page ends. Atomic values count too: clients read them next
+LISTED_SIZE = 16 * 1024  # the size that is assumed for an atomic key that another node has listed
 READ_SIZE = 1024 * 1024  # bytes of values that this node reads of its own before other requests get their turn
 RETRY_AFTER_MS = 100
 RESPONSE_MS = 1000  # after that, another replica is asked, while the client still waits
@@ -63,8 +64,8 @@ class Listed(NamedTuple):
         examined: how many records the node has read for it.
         rows: object key -> (digest, whether the record has a value), of the keys that have the prefix, atomic ones too.
         size: bytes of the records of atomic keys among them.
-        records: of this node alone: the records that it has read, by object key.
-        keys: in the place of rows and records, if this node answers alone and only keys are wanted: those to list.
+        records: object key -> the record that was read. Empty unless the replica is this node.
+        keys: the keys to list. They replace *rows* and *records* if only keys are wanted, and no other replica differs.
     """
 
     last: bytes | None
@@ -76,7 +77,7 @@ class Listed(NamedTuple):
 
 
 class Scans(BackgroundTask):
-    """Answers SCAN, and LIST for the scans of other nodes."""
+    """Handles SCAN, and LIST for the scans of other nodes."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -119,7 +120,7 @@ class Scans(BackgroundTask):
     def _read(self, partition: int, after: bytes, prefix: bytes, count: int) -> tuple[Listed, int]:
         """Return what this node has among its next *count* records, and how many bytes of values it has read for that.
 
-        Raises CorruptRecordError: a record is damaged.
+        Raises CorruptRecordError: a record is corrupt.
         """
         prefixes = listed_prefixes(prefix) if self.runner.requests.new_format else stored_prefixes(prefix)
         page = self.cluster.replica.scan(partition, after, count)
@@ -158,7 +159,7 @@ class Scans(BackgroundTask):
         cluster, arrived_ns = self.cluster, self.runner.now_ns
         found: list[object] = []
         examined = rested_at = size = 0
-        agreed = False  # whether this node alone can answer for the rest of the partition
+        agreed = False  # whether this node's records alone suffice for the rest of the partition
         partition, after = resume = wanted.start  # *resume* is what the cursor may reveal of this place
         end = partition + self.runner.scan_partitions
         until_ns = self.runner.now_ns + PAGE_NS
@@ -216,7 +217,7 @@ class Scans(BackgroundTask):
         """Return what a quorum of *need* replicas has next, without those that have the same as this node.
 
         This node reads its own records last. So they include whatever another replica had when it compared the roots.
-        *agreed*: enough of them have done so for this request.
+        *agreed* means that enough replicas have already confirmed the root during this request.
         """
         me = self.cluster.me
         answers: list[tuple[Peer, Listed]] = []
@@ -230,7 +231,7 @@ class Scans(BackgroundTask):
                 try:
                     listed, size = read(partition, after, prefix, count)
                 except CorruptRecordError:
-                    pass  # another replica must answer
+                    pass  # another replica must be read instead
                 else:
                     if size >= READ_SIZE:
                         yield Rest()

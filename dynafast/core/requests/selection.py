@@ -21,7 +21,7 @@ class Selection:
 
     Attributes:
         prefix: of the keys, narrowed to what the caller's token allows.
-        values: whether to add the values of other than atomic keys.
+        values: whether to add the values of the keys that are not atomic.
         atomic: whether to list atomic keys.
         read: whether the caller reads their values next, and so wants a bounded number of bytes of them.
         need: how many replicas must respond.
@@ -55,9 +55,9 @@ class Selection:
         return keys if items is None else [k for k in keys if not k.startswith(ITEM_MARKS, 8) or k.startswith(items, 8)]
 
     def skip(self, last: bytes) -> bytes:
-        """Return the object key above which to continue after *last*: behind the items next to it that are not wanted.
+        """Return the object key above which to continue after *last*. It skips the unwanted items that follow *last*.
 
-        So a scan reads one page of a key whose items it does not list, however many they are.
+        So a scan reads only one page of a key whose items it does not list, however many there are.
         """
         start = item_start(last, 8) if self.is_item(last) and not self.has(last) else 0
         if not start:

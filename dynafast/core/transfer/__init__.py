@@ -5,5 +5,7 @@
 * `sender`: gives a seat away. `stream` sends the first copy of its records.
 * `claim`: takes the seat of a removed node, with the consent of the other replicas.
 * `drop`: deletes a partition that has moved away.
-* `space`, `blockers`, `progress`: pause for a full disk; name the members that hold transfers up; estimate the rest.
+* `space`: pauses transfers while the disk is nearly full.
+* `blockers`: names the members that hold transfers up.
+* `progress`: estimates the bytes and the time that are left.
 """

@@ -28,7 +28,7 @@ from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import Batch
 
 CLAIMS_MAX = 256  # in one message
-STALE_NS = 20_000_000_000  # a consent lapses when the claimant has not asked for it again for so long
+STALE_NS = 20_000_000_000  # a consent lapses when the claimant has not asked for it again for this long
 CONSENT_NS = STALE_NS // 2  # a claimant takes the seat within this time after it asked, so before a consent can lapse
 LOOK_NS = 1_000_000_000
 
@@ -81,7 +81,7 @@ class Claim(BackgroundTask):
                 self._asked_ns.pop(place, None)
 
     def _unclaim(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """UNCLAIM [[[partition, seat], ...]] -> null: the asker withdraws its claims to these seats."""
+        """UNCLAIM [[[partition, seat], ...]] -> null: the asker revokes its claims to these seats."""
         match fields:
             case [[*places]] if len(places) <= CLAIMS_MAX and all(
                 isinstance(place, list) and len(place) == 2 and all(map(is_uint, place)) for place in places
@@ -128,8 +128,8 @@ class Claim(BackgroundTask):
     def _refusal(self, asker: bytes, place: tuple[int, int], k: int) -> bytes | None:
         """Return None if *asker* may have the seat, else the id of the node that has or claims it.
 
-        This node's own id stands for another reason: as far as this node knows, the seat is not free at that *k*.
-        Or this node has yet to reach the asker.
+        This node returns its own id if it refuses for another reason. Either the seat is not free at that *k*, as far
+        as this node knows, or this node has not reached the asker yet.
         """
         cluster = self.cluster
         partition, seat = place
@@ -166,7 +166,7 @@ def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
 
     Raises:
         WaitError: a node refuses or cannot be asked, or another seat of the partition is changing hands.
-        DynafastError: a node did not answer.
+        DynafastError: a node did not respond.
     """
     cluster, partition = task.cluster, seat.partition
     holders = cluster.seats.holders(partition)

@@ -16,7 +16,7 @@ from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 
 CLEAR_MAX = 64  # partitions cleared in one turn
-CLEAR_OPS_MAX = 64  # operations after which a turn clears no further partition: hints can make them many
+CLEAR_OPS_MAX = 64  # once a batch has this many operations, no further partition is added. Hints can add many
 SMALL = 64  # after a pull that merged no more records than this, the seat is asked for
 STREAMED_ALL = b"\xff" * 9  # the cursor of a finished stream
 
@@ -63,7 +63,8 @@ class Copying:
         by_source: dict[bytes, list[Transfer]] = {}
         for transfer in transfers:
             if not all(map(cluster.membership.is_member, transfer.donors)):
-                transfer.restart()  # a node without a seat has gone: `TransferReceiver.changed` may not have named this partition
+                # A node without a seat has gone, so `TransferReceiver.changed` may not have been told of the partition.
+                transfer.restart()
             partition = transfer.partition
             source = transfer.source = transfer.donors[0] if transfer.donors else self._source(partition)
             alone = set(cluster.seats.holders(partition)) <= {cluster.own.id}

@@ -3,15 +3,16 @@
 Waiting until all replicas are equal would not do: under load they hardly ever are. Instead, this node drops a partition
 when three things are true:
 
-* The nodes that serve its seats have each merged and flushed every record that this node has of it.
+* The nodes that serve its seats have each merged and synced every record that this node has of it.
 * Together they serve all N seats.
 * Nothing was written to the partition here since.
 
-A seat that moves takes its content along (`TransferReceiver`), so every later owner has these records too. That is why the nodes
-need not all have them at the same moment.
+A seat that moves takes its content along (`TransferReceiver`), so every later owner has these records too. That is why
+the nodes need not all have them at the same moment.
 
 One batch deletes the records and writes a new version of this node's entry. Records that are kept as hints survive: the
-same batch writes them again. Every member must learn that version, so a round takes many partitions, whoever owns them.
+same batch writes them again. Every member must learn that version, so one attempt takes many partitions together,
+whoever owns them.
 """
 
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE, MODE_PULLED
@@ -31,7 +32,7 @@ from dynafast.storage.interface import Batch
 LOOK_NS = 100_000_000
 RETRY_NS = Backoff(200_000_000, 5_000_000_000)
 CONVERSATIONS_MAX = 2
-TOGETHER_MAX = 256  # partitions in one round
+TOGETHER_MAX = 256  # partitions in one attempt
 BATCH_OPS_MAX = 1_000  # in one write, which may drop many empty partitions
 
 
@@ -44,7 +45,7 @@ class Drop(BackgroundTask):
         self._busy: set[int] = set()
         self._conversations = Conversations(runner, CONVERSATIONS_MAX)
         self._next_ns = 0
-        self._refused_epoch = 0  # the round number because of which a node last refused this node's records
+        self._refused_epoch = 0  # a peer's GC epoch when it last refused this node's records; see `follow_refusal`
         self.changed(set(range(cluster.facts.partitions)))
 
     def changed(self, partitions: set[int]) -> None:
@@ -56,7 +57,7 @@ class Drop(BackgroundTask):
                 self._due.pop(partition, None)
 
     def tick(self, now_ns: int) -> None:
-        """Begin a round for the partitions that are due."""
+        """Begin an attempt to drop the partitions that are due."""
         self._conversations.tick()
         if not self._due or now_ns < self._next_ns or self._conversations.full:
             return
@@ -108,7 +109,7 @@ class Drop(BackgroundTask):
             retries = self._due[partition][1]
             self._due[partition] = (self.runner.now_ns + RETRY_NS.pause(retries), retries + 1)
 
-    # ---- a round
+    # ---- one attempt
 
     def _start(self, holders: dict[int, list[Peer]]) -> None:
         partitions = list(holders)
@@ -133,7 +134,7 @@ class Drop(BackgroundTask):
         for peer, its_partitions in served.items():
             try:
                 yield from self._hand_over(peer, its_partitions, roots, seats)
-            except DynafastError as error:  # go on with the other owners
+            except DynafastError as error:  # continue with the other owners
                 self.runner.trace("drop.failed", peer=peer.name, error=str(error))
         whole = (1 << self.cluster.facts.replicas) - 1
         self._drop([p for p in partitions if seats[p] == whole and roots[p] is not None], roots)
@@ -151,7 +152,7 @@ class Drop(BackgroundTask):
             elif its_seats and roots[partition] is not None:
                 try:
                     yield from push(self, peer, partition)
-                except DynafastError as error:  # go on with the other partitions
+                except DynafastError as error:  # continue with the other partitions
                     self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch)
                     self.runner.trace("drop.failed", partition=partition, peer=peer.name, error=str(error))
                 else:

@@ -5,7 +5,7 @@ from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.transfer.scheduler import Transfer
 
-VACANT_NS = 15_000_000_000  # a seat that no entry names for so long counts as lost: gossip would have told of an owner
+VACANT_NS = 15_000_000_000  # a seat that no entry names for this long counts as lost: gossip would have named an owner
 
 
 class Needs:
@@ -41,8 +41,8 @@ class Needs:
     def giver(self, partition: int) -> bytes | None:
         """Return the owner that this node, a target, may ask for a seat; None if there is none.
 
-        If there are fewer targets than seats, a target that has a seat also takes those of nodes that are no targets.
-        No other node would.
+        If there are fewer targets than seats, a target that has a seat also takes those of nodes that are not
+        targets. No other node would.
         """
         cluster, seats = self._cluster, self._cluster.seats
         targets = cluster.targets(partition)

@@ -11,7 +11,7 @@ class TransferProgress:
         self._partitions = Meter()
 
     def add(self, size: int, partitions: float, now_ns: int) -> None:
-        """Note that *size* bytes have arrived, which covered so many *partitions*, usually a fraction of one."""
+        """Note that *size* bytes have arrived, which covered this many *partitions*, usually a fraction of one."""
         self._bytes.add(size, now_ns)
         self._partitions.add(partitions, now_ns)
 

@@ -4,7 +4,7 @@ The transfer of one partition to this node has these steps:
 
 1. Clear the partition's range. Leftover records there belong to no seat, transfer or hint, and must not be merged.
 2. Stream the partition, with a durable cursor, from nodes that serve it (`dynafast.core.transfer.stream`).
-3. Compare Merkle trees with such a node, and pull what differs, until that is little.
+3. Compare Merkle trees with such a node, and pull what differs, until little is left.
 4. Ask an owner for a seat. The owner stops serving the seat before it responds.
 5. Compare with the owner once more. This brings everything that the owner received before it stopped.
 6. Sync, and serve the seat.
@@ -129,7 +129,7 @@ class TransferReceiver(BackgroundTask):
     def _has_joined(self) -> bool:
         """Whether this node has all its seats, or else serves some and waits only for members that are down.
 
-        A node that reaches fewer than half of the members has more likely been cut off itself.
+        The second case needs half of the members to be reachable. Otherwise this node has more likely been cut off.
         """
         if not self._transfers:
             return True

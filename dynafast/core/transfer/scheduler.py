@@ -1,4 +1,4 @@
-"""The state of each transfer to this node, and when its next step runs. `take` has the order of the steps."""
+"""The state of each transfer to this node, and when its next step runs. `receiver` has the order of the steps."""
 
 from collections.abc import Callable, Generator
 from enum import Enum
@@ -96,7 +96,7 @@ class Scheduler:
         transfers: partition -> its transfer.
         handlers: which function carries out which steps, in order: a transfer can take several steps in one turn.
         bulk: the conversations that move records.
-        urgent: short conversations, which those must not hold up.
+        urgent: short conversations, which must not wait behind the bulk ones.
     """
 
     def __init__(self, runner: BackgroundRunner) -> None:

@@ -82,7 +82,7 @@ class Seating:
         transfer.finish(Step.ASK)
 
     def withdraw(self, transfer: Transfer) -> None:
-        """Withdraw the claim of a transfer, if it has one, so that others may claim the seat."""
+        """Revoke the claim of a transfer, if it has one, so that others may claim the seat."""
         if transfer.claimed is None:
             return
         cluster, (partition, seat, _) = self._cluster, transfer.claimed
@@ -127,7 +127,7 @@ class Seating:
                 raise InvariantViolation(f"{transfer.seat} would be served without all of its records")
             else:
                 taken[transfer.seat] = transfer
-                continue  # it stays busy: giving it up would withdraw its claim before others hear of the seat
+                continue  # it stays busy: giving it up would revoke its claim before others hear of the seat
             transfer.busy = False
         try:
             self._write(list(taken))

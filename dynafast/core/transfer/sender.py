@@ -1,20 +1,20 @@
 """Gives seats away: the owner's side of a hand-over. The other side is `TransferReceiver`: a target asks for a seat.
 
-Rules that this file owns (docs/internals/architecture.md, "Seats"):
+Rules that this file owns (docs/internals/architecture.md, "Seats and quorums"):
 
-* The owner first writes ``given to X`` and stops serving the seat. X hears of the gift only after a flush. X then pulls
+* The owner first writes ``given to X`` and stops serving the seat. X hears of the gift only after a sync. X then pulls
   what the owner has received meanwhile, and only then takes the seat, with k one higher. So no two nodes ever serve the
   same seat.
-* If the answer to GIVE gets lost, the owner gives the seat to the same node again, and reminds that node until it has
+* If the response to GIVE gets lost, the owner gives the seat to the same node again, and reminds that node until it has
   taken the seat.
-* If there are fewer targets than seats, a node that is no target also gives its seats to targets that already have one.
+* If there are fewer targets than seats, a node that is not a target also gives its seats to targets that have one.
 * An owner that is a target itself keeps its last seat. Only one seat of a partition is on its way at a time.
 * The taker must have heard of every removal that the giver knows of (`Gossip.check_heard`). And a node that is cut off
   from most members gives no seat: it may have been removed, and others may serve its seats.
 * While another node claims a seat of a partition with this node's consent, this node gives no seat of that partition:
   the claimant has been told with which nodes it must compare.
 * A node gets its first seat only from a node that has reached it (`dynafast.core.membership.reachability`).
-* A node gives no seat of a partition in which it has damaged records, until these are repaired.
+* A node gives no seat of a partition in which it has corrupt records, until these are repaired.
 """
 
 from functools import partial
@@ -49,7 +49,7 @@ class TransferSender(BackgroundTask):
         self._arrived: set[tuple[int, int]] = set()  # (partition, seat) of gifts that an entry shows as taken
         self._next_ns = 0
         self._remind_ns = 0
-        self._reminded: set[bytes] = set()  # nodes whose answer to a reminder is awaited
+        self._reminded: set[bytes] = set()  # nodes whose response to a reminder is awaited
         self.changed(set(cluster.given))
 
     def ops(self) -> Ops:
@@ -115,7 +115,7 @@ class TransferSender(BackgroundTask):
     def _give(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """GIVE [partitions, removals] -> [[partition, seat, k], ...]: the asker's gifts in these partitions.
 
-        The answer repeats earlier gifts to the asker that are not known to have been taken.
+        The response also lists earlier gifts to the asker that are not known to have been taken.
         """
         match fields:
             case [[*partitions], removals] if (
@@ -175,7 +175,7 @@ class TransferSender(BackgroundTask):
     def _is_left_over(self, partition: int, targets: list[bytes]) -> bool:
         """Whether this node's seats must go to targets that already have one.
 
-        That is so when this node is no target, there are fewer targets than seats, and every target has a seat.
+        That is so when this node is not a target, there are fewer targets than seats, and every target has a seat.
         """
         cluster = self.cluster
         few = len(targets) < cluster.facts.replicas

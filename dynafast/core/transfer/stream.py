@@ -29,22 +29,22 @@ from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
 
 PAGE_BYTES = 256 * 1024  # a page ends with the read that reaches this size,
-PAGE_READS = 4  # or after so many reads of `BackgroundRunner.build_count` records
-MERGE_COST = 4  # merging a record takes about as long as reading so many
+PAGE_READS = 4  # or after this many reads of `BackgroundRunner.build_count` records
+MERGE_COST = 4  # merging a record takes about as long as reading this many
 THROTTLED_NS = 250_000_000  # between two slices while compaction is behind
 
 
 class StreamServer(RequestHandler):
-    """The donor's side: answers STREAM."""
+    """The donor's side: handles STREAM."""
 
     def ops(self) -> Ops:
         """See `Component`."""
         return {Op.STREAM: self._stream}
 
     def _stream(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """STREAM [partition, after, round] -> [round, page, last key read, done, keys of corrupt records].
+        """STREAM [partition, after, epoch] -> [epoch, page, last key read, done, keys of corrupt records].
 
-        If *epoch* is higher than this node's own, this node first raises its own to it, as for READ.
+        If *epoch* is higher than this node's GC epoch, this node adopts it first, as for READ.
         """
         cluster = self.cluster
         match fields:
@@ -87,7 +87,7 @@ def stream(
     """Merge all records of a partition above the key *after* from *peer*; call ``save(cursor)`` after each page.
 
     Raises:
-        DynafastError: the peer did not answer or refused, or this node's store did.
+        DynafastError: the peer did not respond or refused, or this node's store refused.
     """
     cluster, runner = task.cluster, task.runner
     replica = cluster.replica
@@ -99,7 +99,7 @@ def stream(
         link, merger = peer.link, PageMerger(replica, partition, after, page)
         while not merger.over:
             yield Sleep(THROTTLED_NS) if cluster.store.throttled else Rest()
-            if peer.link is not link:  # what an earlier start of a node has sent counts for nothing
+            if peer.link is not link:  # what an earlier incarnation of a node has sent counts for nothing
                 raise NotReachedError(f"the connection to {peer.name} was closed")
             if replica.mode(partition) == MODE_NONE:
                 raise RefusedError("this node no longer needs the partition", code="no-seat")
