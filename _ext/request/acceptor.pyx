@@ -125,8 +125,8 @@ cdef int on_ballot(
             acceptance.peer = conn
             acceptance.peer_id = id
             acceptance.seats = table.view.mine(partition)
-            acceptance.flush = True
-            if injected("vote-before-flush"): acceptance.flush = False
+            acceptance.sync = True
+            if injected("vote-before-flush"): acceptance.sync = False
         response.object_key = object_key
         if not is_atomic(object_key) or ballot == 0 or ballot >> 63:
             raise ValueError("the key is not atomic, or there is no ballot")

@@ -1,6 +1,6 @@
 """The deterministic core: state machines that read no clock, socket, file or random source.
 
-`node` passes each event to the part that handles it, and `tasks` lists those parts. Each package may import only
+`node` passes each event to the part that handles it, and `components` lists those parts. Each package may import only
 from the ones above it in this list:
 
 * `cluster`: what a node knows of members and seats.

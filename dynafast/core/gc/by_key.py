@@ -438,7 +438,7 @@ class KeyCollection(BackgroundTask):
 
     def _handle_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
         cluster, runner = self.cluster, self.runner
-        number, view, keys = _read_epoch(fields[0])
+        number, view, keys = _read_round(fields[0])
         epochs.enter(cluster, number, view)
         busy = runner.requests.busy_keys()
         response = bytes(self._judge(key, digest, busy) for key, digest in keys)
@@ -470,7 +470,7 @@ class KeyCollection(BackgroundTask):
                 self.runner.call(peer, Op.REAP, fields, RESPONSE_MS, lambda _result, _error: None)
 
 
-def _read_epoch(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
+def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
     """Return the epoch, the view, and the keys with their digests that a ROUND carries. Raises PeerProtocolError."""
     if not isinstance(request, dict):
         raise PeerProtocolError("a ROUND must carry a map")

@@ -10,7 +10,7 @@ from dynafast.wording import CERTIFICATE_WARNING
 
 DAY_MS = 86_400_000
 WARN_MS = 30 * DAY_MS
-RETRY_NS = DAY_MS * 1_000_000  # after this long, the same warning is logged again
+LOG_AGAIN_NS = DAY_MS * 1_000_000  # after this long, the same warning is logged again
 
 
 class Certificate(BackgroundTask):
@@ -53,7 +53,7 @@ class Certificate(BackgroundTask):
             return
         for warning in self.warnings():
             if warning != self._logged[0] or now_ns >= self._logged[1]:
-                self._logged = warning, now_ns + RETRY_NS
+                self._logged = warning, now_ns + LOG_AGAIN_NS
                 days = (self.validity.ends_ms - self.cluster.clock.system_ms) // DAY_MS
                 self.runner.trace("keys.expire", days=days, hint=warning)
 

@@ -345,7 +345,7 @@ BUGS = {
     "drop-hint": Bug(
         "hints-wait-for-their-replicas",
         (*LOST, *STRANDED),
-        around(HintedHandoff, "_go_on", _drop_undeliverable),
+        around(HintedHandoff, "_continue", _drop_undeliverable),
     ),
     "skip-repair": Bug(
         "write-missed-without-a-hint", ("comes-to-rest: differ", *LOST), instead(AntiEntropy, "tick", nothing)

@@ -98,7 +98,7 @@ BUGS = {
     "trust-late-read": bug("read-spans-promotion", instead(apply._Request, "_needs_recheck", lambda _: False)),
     "agree-blindly": bug("agreement-spans-promotion", around(Applier, "_change", _agree_blindly)),
     "standby-takes-writes": bug("standby-restarts-and-grows", instead(Standby, "_refuses", lambda *_: False)),
-    "role-before-sync": bug("standby-restarts-and-grows", during(Standby, "_answer", WITHOUT_SYNC)),
+    "role-before-sync": bug("standby-restarts-and-grows", during(Standby, "_handle", WITHOUT_SYNC)),
     "tell-no-newcomer": bug("standby-restarts-and-grows", instead(Standby, "linked", nothing)),
     "promote-by-minority": bug("promotion-without-majority", instead(Standby, "_is_majority", lambda *_: True)),
     "open-while-promoting": bug("promotion-in-steps", around(Standby, "_refuses", _open_early)),

@@ -63,7 +63,7 @@ def _hinted_delete(pair: Pair) -> Iterator[None]:
     seen = pair.put(holders[0], KEY, b"value", w=3)
     pair.take_down(*holders)
     pair.put(fallback, KEY, None, seen)
-    with stalled(HintedHandoff, "_go_on"):
+    with stalled(HintedHandoff, "_continue"):
         pair.restart(*holders)
         yield
 

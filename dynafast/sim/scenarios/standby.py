@@ -313,7 +313,7 @@ def failover_before_a_handoff(pair: Pair) -> None:
     pair.take_down(*holders)
     pair.put(fallback, KEY, b"value")
     with ExitStack() as handoff:
-        handoff.enter_context(stalled(HintedHandoff, "_go_on"))
+        handoff.enter_context(stalled(HintedHandoff, "_continue"))
         pair.restart(*holders)
         pair.world.after(3 * SECOND, handoff.close)
         pair.mirror()
