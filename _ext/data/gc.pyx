@@ -42,7 +42,7 @@ cdef object _OBJECTS = Family.OBJECTS
 cdef bytes _stored(Records records, bytes object_key, bint is_slow):
     """Return what the store has under a key. On a slow disk, take it from the cache, where a `Prefetch` has put it."""
     cdef Cursor cached
-    if is_slow and records.hot.find(object_key, records.epochs[records.partition_of(object_key)], &cached):
+    if is_slow and records.hot.find(object_key, records.clear_counts[records.partition_of(object_key)], &cached):
         if cached.at != cached.end:
             return PyBytes_FromStringAndSize(<const char *>cached.at, cached.end - cached.at)
     return records.disk.get(object_key)

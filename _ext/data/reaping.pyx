@@ -126,5 +126,5 @@ def count_clearances(Records records not None):
     cdef uint64_t count = 0
     cdef Py_ssize_t partition
     for partition in range(records.partitions):
-        count += records.epochs[partition]
+        count += records.clear_counts[partition]
     return count

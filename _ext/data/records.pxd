@@ -31,7 +31,7 @@ cdef class Records:
     cdef Record lent                # what `peek` returns to those who borrow
     cdef bytes lent_bytes           # what `lent` points into: a copy, since the cache may evict the original
     cdef Record nothing             # the empty record
-    cdef uint32_t *epochs           # per partition how often it was cleared; owned, freed in __dealloc__
+    cdef uint32_t *clear_counts           # per partition how often it was cleared; owned, freed in __dealloc__
     cdef readonly int partitions
     cdef int bits                   # log2 of partitions
     cdef bytearray modes            # per partition its Mode

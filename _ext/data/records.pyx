@@ -97,8 +97,8 @@ cdef class Records:
         self.lent = Record()
         self.lent_bytes = bytes(LENT_MAX)
         self.nothing = Record()
-        self.epochs = <uint32_t *>PyMem_Calloc(partitions, sizeof(uint32_t))
-        if self.epochs == NULL:
+        self.clear_counts = <uint32_t *>PyMem_Calloc(partitions, sizeof(uint32_t))
+        if self.clear_counts == NULL:
             raise MemoryError
         self.partitions = partitions
         self.bits = (<object>partitions).bit_length() - 1
@@ -107,7 +107,7 @@ cdef class Records:
         self.corrupt_partitions = set()
 
     def __dealloc__(self):
-        PyMem_Free(self.epochs)
+        PyMem_Free(self.clear_counts)
 
     # ---- the request path
 
@@ -154,7 +154,7 @@ cdef class Records:
         """Do as `peek`, but return None if the cache does not have the key."""
         cdef Cursor stored
         cdef Record record = self.lent
-        if not self.hot.find(object_key, self.epochs[partition], &stored):
+        if not self.hot.find(object_key, self.clear_counts[partition], &stored):
             return None
         if stored.at != stored.end:
             if borrow and stored.end - stored.at < LENT_MAX:
@@ -196,7 +196,7 @@ cdef class Records:
         cdef Py_ssize_t partition = self.partition_of(object_key)
         self.hot.keep(
             object_key, <const uint8_t *>PyBytes_AS_STRING(stored) + skip, PyBytes_GET_SIZE(stored) - skip,
-            self.epochs[partition],
+            self.clear_counts[partition],
         )
         if self.keeps_digests() and self.mode_at(partition) != NONE:
             self.hot.digests.note(object_key, record.hash(), _digest_tells_all(record, local, self.boot))
@@ -260,7 +260,7 @@ cdef class Records:
 
     cdef int expect(self, bytes object_key) except -1:
         """Begin a background read of a key. `arrive` ignores its result if the key is written before."""
-        return self.hot.expect(object_key, self.epochs[self.partition_of(object_key)])
+        return self.hot.expect(object_key, self.clear_counts[self.partition_of(object_key)])
 
     cdef object arrive(self, bytes object_key, object data):
         """Take the result of a background read: the stored bytes, None, or a StoreError. Return the error, if any.
@@ -270,7 +270,7 @@ cdef class Records:
         """
         cdef Py_ssize_t partition = self.partition_of(object_key)
         cdef Local local
-        if len(object_key) == POSITION_SIZE or not self.hot.expects(object_key, self.epochs[partition]):
+        if len(object_key) == POSITION_SIZE or not self.hot.expects(object_key, self.clear_counts[partition]):
             self.hot.depart(object_key)
             return None
         try:
@@ -283,7 +283,7 @@ cdef class Records:
             if isinstance(error, CorruptRecordError):
                 self.note_corrupt(object_key)
             return error
-        self.hot.arrive(object_key, data or b"", self.epochs[partition])
+        self.hot.arrive(object_key, data or b"", self.clear_counts[partition])
         return None
 
     cdef int depart(self, bytes object_key) except -1:

@@ -323,7 +323,7 @@ cdef class Replica(Records):
         Write *batch* in the same turn: it contains the records with hints as they are now.
         """
         self.check_partition(partition)
-        self.epochs[partition] += 1         # cached records of the partition are out of date
+        self.clear_counts[partition] += 1         # cached records of the partition are out of date
         self._forget_digests(partition)
         self.journal.invalidate(partition)
         start, end = partition_range(partition, self.partitions)

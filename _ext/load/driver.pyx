@@ -31,7 +31,7 @@ from dynafast._ext.load.system cimport (
     CLOCK_MONOTONIC, EPOLL_CTL_ADD, EPOLLIN, PR_SET_TIMERSLACK, TFD_CLOEXEC, TFD_NONBLOCK, TFD_TIMER_ABSTIME, close_fd,
     epoll_ctl, epoll_event, epoll_wait, itimerspec, prctl, read_fd, timerfd_create, timerfd_settime,
 )
-from dynafast._ext.load.wire cimport CONTROL, FAILED, FOUND, MISSING, ROWS, Reply, Put, Wire, take_decimal
+from dynafast._ext.load.wire cimport CONTROL, FAILED, FOUND, MISSING, ROWS, Response, Put, Wire, take_decimal
 from dynafast._ext.xxh3 cimport hash_raw
 
 cdef enum:
@@ -487,7 +487,7 @@ cdef class LoadDriver(Links):
         slot.tried = 0
         slot.sent = now + min(max(now - slot.begun, PAUSE_MIN_NS), PAUSE_MAX_NS)
 
-    cdef void write(self, int index, const Reply *read, int64_t now) noexcept:
+    cdef void write(self, int index, const Response *read, int64_t now) noexcept:
         """Write a slot's request, whose record must be selected. *read*: what a CHANGE has read before, or NULL."""
         cdef Slot *slot = &self.slots[index]
         cdef Conn *conn = &self.conns[slot.conn]
@@ -575,7 +575,7 @@ cdef class LoadDriver(Links):
     cdef void arrived(self, int index) noexcept:
         cdef Conn *conn = &self.conns[index]
         cdef int64_t now = clock()
-        cdef Reply response
+        cdef Response response
         cdef int got = 0
         cdef int64_t served_ns = conn.heard_ns
         conn.heard_ns = self.silences.nodes[conn.node].heard_ns = now
@@ -599,7 +599,7 @@ cdef class LoadDriver(Links):
         elif conn.wire.input.start == conn.wire.input.end:
             conn.wire.input.start = conn.wire.input.end = 0
 
-    cdef bint answered(self, int index, Reply *response, int64_t now) noexcept:
+    cdef bint answered(self, int index, Response *response, int64_t now) noexcept:
         """Settle the request that a response belongs to; False if there is none."""
         cdef Conn *conn = &self.conns[index]
         cdef Slot *slot
@@ -646,7 +646,7 @@ cdef class LoadDriver(Links):
 
     # ---- failures
 
-    cdef void refused(self, int index, const Reply *response, int64_t now) noexcept:
+    cdef void refused(self, int index, const Response *response, int64_t now) noexcept:
         cdef size_t size = min(response.error_size, <size_t>REASON_SIZE)
         cdef str code = (<const char *>response.error)[:size].decode("utf-8", "replace")
         if meaning(code).then is Next.GIVE_UP:

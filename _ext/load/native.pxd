@@ -1,6 +1,6 @@
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
-from dynafast._ext.load.wire cimport Reply, Wire
+from dynafast._ext.load.wire cimport Response, Wire
 
 
 cdef struct Range:
@@ -13,5 +13,5 @@ cdef struct Range:
 
 cdef int ask_ping(Wire *wire, int64_t id) noexcept nogil
 cdef int ask_range(Wire *wire, int64_t id, const Range *items) noexcept nogil
-cdef int64_t take_row(Reply *page, Reply *row) noexcept nogil
-cdef bint has_cursor(const Reply *page) noexcept nogil
+cdef int64_t take_row(Response *page, Response *row) noexcept nogil
+cdef bint has_cursor(const Response *page) noexcept nogil

@@ -8,7 +8,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
 from dynafast._ext.load.wire cimport (
-    CONTROL, FAILED, FOUND, MISSING, ROWS, STORED, Reply, Buffer, Codec, Put, Wire, fail, put_byte, put_bytes,
+    CONTROL, FAILED, FOUND, MISSING, ROWS, STORED, Response, Buffer, Codec, Put, Wire, fail, put_byte, put_bytes,
     reserve, take_decimal, wrap_codec,
 )
 
@@ -215,7 +215,7 @@ cdef int take_string(Cursor *cursor, int major, const uint8_t **data, size_t *si
     return 0
 
 
-cdef int take_context(Cursor *cursor, Reply *response) noexcept nogil:
+cdef int take_context(Cursor *cursor, Response *response) noexcept nogil:
     """Take the context: bytes or null."""
     if cursor.at < cursor.end and cursor.at[0] == NULL_ITEM:
         cursor.at += 1
@@ -223,7 +223,7 @@ cdef int take_context(Cursor *cursor, Reply *response) noexcept nogil:
     return take_string(cursor, BYTES, &response.context, &response.context_size)
 
 
-cdef int take_found(Cursor *cursor, Reply *response) noexcept nogil:
+cdef int take_found(Cursor *cursor, Response *response) noexcept nogil:
     """Take the versions and the context; the response's value is that of the latest version."""
     cdef uint64_t versions = 0, fields = 0, actor = 0, counter = 0, time = 0, latest = 0, expiry = 0
     cdef const uint8_t *data = NULL
@@ -247,7 +247,7 @@ cdef int take_found(Cursor *cursor, Reply *response) noexcept nogil:
     return take_context(cursor, response)
 
 
-cdef int take_written(Cursor *cursor, Reply *response) noexcept nogil:
+cdef int take_written(Cursor *cursor, Response *response) noexcept nogil:
     cdef uint64_t fields = 0, number = 0, live = 0
     if take(cursor, ARRAY, &fields) or fields != 3:
         return -1
@@ -260,7 +260,7 @@ cdef int take_written(Cursor *cursor, Reply *response) noexcept nogil:
     return take_context(cursor, response)
 
 
-cdef int take_result(Cursor *cursor, Reply *response) noexcept nogil:
+cdef int take_result(Cursor *cursor, Response *response) noexcept nogil:
     """Take the result of an OK: a page of a range, or an atomic key's value, new version or sum."""
     cdef uint64_t fields = 0
     if take(cursor, ARRAY, &fields) or fields != 4 or cursor.at >= cursor.end:
@@ -280,13 +280,13 @@ cdef int take_result(Cursor *cursor, Reply *response) noexcept nogil:
     return take(cursor, UINT, &response.number)
 
 
-cdef int64_t take_row(Reply *page, Reply *row) noexcept nogil:
+cdef int64_t take_row(Response *page, Response *row) noexcept nogil:
     """Take the next item from a page. Return the number that is its name, or -1 if it is malformed."""
     cdef Cursor cursor = Cursor(at=page.value, end=page.value + page.size)
     cdef uint64_t fields = 0
     cdef const uint8_t *name = NULL
     cdef size_t name_size = 0
-    memset(row, 0, sizeof(Reply))
+    memset(row, 0, sizeof(Response))
     if take(&cursor, ARRAY, &fields) or fields != 3 or take_string(&cursor, BYTES, &name, &name_size):
         return -1
     if take_found(&cursor, row):
@@ -295,12 +295,12 @@ cdef int64_t take_row(Reply *page, Reply *row) noexcept nogil:
     return take_decimal(name, name + name_size)
 
 
-cdef bint has_cursor(const Reply *page) noexcept nogil:
+cdef bint has_cursor(const Response *page) noexcept nogil:
     """Whether another page follows. All rows of this one must have been taken."""
     return page.size and page.value[0] != NULL_ITEM
 
 
-cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
+cdef int next_response(Wire *wire, Response *response) noexcept nogil:
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
     cdef size_t have = buffer.end - buffer.start, size
@@ -314,7 +314,7 @@ cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
         return -1
     if have < 4 + size:
         return 0
-    memset(response, 0, sizeof(Reply))
+    memset(response, 0, sizeof(Response))
     cursor.at, cursor.end = data + 4, data + 4 + size
     buffer.start += 4 + size
     if take(&cursor, ARRAY, &fields) or fields < 2 or take(&cursor, UINT, &op) or take(&cursor, UINT, &id):

@@ -23,7 +23,7 @@ cdef enum Kind:
     FAILED
 
 
-cdef struct Reply:
+cdef struct Response:
     Kind kind
     int64_t id  # the slot of the request; -1: the oldest request of the connection
     # These pointers lead into the input buffer, and are valid until more bytes are received.
@@ -75,7 +75,7 @@ cdef struct Put:
 ctypedef int (*Greet)(Wire *) noexcept nogil
 ctypedef int (*Get)(Wire *, int64_t, const uint8_t *, size_t) noexcept nogil
 ctypedef int (*Store)(Wire *, int64_t, const Put *) noexcept nogil
-ctypedef int (*Next)(Wire *, Reply *) noexcept nogil
+ctypedef int (*Next)(Wire *, Response *) noexcept nogil
 
 
 cdef struct Codec:
@@ -131,7 +131,7 @@ cdef inline void put_text(Buffer *buffer, const char *text) noexcept nogil:
     put_bytes(buffer, text, strlen(text))
 
 
-cdef inline void fail(Reply *response, const char *why) noexcept nogil:
+cdef inline void fail(Response *response, const char *why) noexcept nogil:
     response.kind, response.error, response.error_size = FAILED, <const uint8_t *>why, strlen(why)
 
 

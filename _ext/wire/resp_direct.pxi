@@ -83,7 +83,7 @@ cdef inline int _begin_direct(RespConnection conn) except -1:
             if conn.atomic:
                 return NOT_MINE
             return _say(conn, _LONG_KEY if args[i].size else _EMPTY_KEY)
-    return _begin_single(conn, direct) if direct.form == SINGLE else _begin_batch(conn, direct)
+    return _begin_single(conn, direct) if direct.form == SINGLE else _begin_multi_key(conn, direct)
 
 
 cdef inline bint _is_usual_key(RespConnection conn, const Argument *key) noexcept:
@@ -143,7 +143,7 @@ cdef class MultiKeyCommand(Composite):
     cdef Py_ssize_t next            # the first key whose request is not sent
 
 
-cdef int _begin_batch(RespConnection conn, Direct direct) except -1:
+cdef int _begin_multi_key(RespConnection conn, Direct direct) except -1:
     cdef MultiKeyCommand batch = MultiKeyCommand.__new__(MultiKeyCommand)
     cdef Py_ssize_t count = conn.reader.count, i
     cdef dict last = {}

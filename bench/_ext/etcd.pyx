@@ -9,7 +9,7 @@ from libc.stdlib cimport malloc
 from libc.string cimport memset
 
 from dynafast._ext.load.wire cimport (
-    CONTROL, FOUND, MISSING, STORED, Reply, Buffer, Codec, Put, Wire, fail, put_byte, put_bytes, reserve,
+    CONTROL, FOUND, MISSING, STORED, Response, Buffer, Codec, Put, Wire, fail, put_byte, put_bytes, reserve,
     wrap_codec,
 )
 
@@ -112,7 +112,7 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
     return 0
 
 
-cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
+cdef int next_response(Wire *wire, Response *response) noexcept nogil:
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
     cdef size_t have = buffer.end - buffer.start, size
@@ -124,7 +124,7 @@ cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
         return 0
     buffer.start += 9 + size
     stream = (<uint32_t>data[5] << 24 | <uint32_t>data[6] << 16 | <uint32_t>data[7] << 8 | data[8]) & 0x7FFFFFFF
-    memset(response, 0, sizeof(Reply))
+    memset(response, 0, sizeof(Response))
     response.kind = CONTROL
     if stream == 0:
         return control(wire, data[3], data[4], data + 9, size)
@@ -148,7 +148,7 @@ cdef int control(Wire *wire, uint8_t type, uint8_t flags, const uint8_t *data, s
 
 
 cdef int settle(
-    Wire *wire, uint32_t stream, bint message, uint8_t flags, const uint8_t *data, size_t size, Reply *response
+    Wire *wire, uint32_t stream, bint message, uint8_t flags, const uint8_t *data, size_t size, Response *response
 ) noexcept nogil:
     """Take a message, or the end of a stream. After a message, the end of its stream is ignored."""
     cdef int64_t *slot = wire.slots + ((stream >> 1) & (STREAMS - 1))
@@ -199,7 +199,7 @@ cdef int take_field(const uint8_t **at, const uint8_t *end, uint64_t *tag, uint6
     return 0 if tag[0] & 7 == 0 else -1
 
 
-cdef int take_range(const uint8_t *at, const uint8_t *end, Reply *response) noexcept nogil:
+cdef int take_range(const uint8_t *at, const uint8_t *end, Response *response) noexcept nogil:
     """Find the value of the only key-value pair: field 5 of field 2."""
     cdef const uint8_t *inner_end
     cdef uint64_t tag = 0, value = 0

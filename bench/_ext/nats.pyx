@@ -7,7 +7,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcmp, memset
 
 from dynafast._ext.load.wire cimport (
-    CONTROL, FOUND, MISSING, STORED, Reply, Buffer, Codec, Put, Wire, fail, line_end, put_bytes, put_decimal, put_text,
+    CONTROL, FOUND, MISSING, STORED, Response, Buffer, Codec, Put, Wire, fail, line_end, put_bytes, put_decimal, put_text,
     reserve, take_decimal,
     wrap_codec,
 )
@@ -69,14 +69,14 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
     return 0
 
 
-cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
+cdef int next_response(Wire *wire, Response *response) noexcept nogil:
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
     cdef const uint8_t *end = buffer.data + buffer.end
     cdef const uint8_t *line = line_end(data, end)
     if line is NULL:
         return 0
-    memset(response, 0, sizeof(Reply))
+    memset(response, 0, sizeof(Response))
     response.kind = CONTROL
     if line - data > 4 and memcmp(data, <const char *>b"MSG ", 4) == 0:
         return message(buffer, data + 4, line, end, False, response)
@@ -93,7 +93,7 @@ cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
 
 
 cdef int message(
-    Buffer *buffer, const uint8_t *at, const uint8_t *line, const uint8_t *end, bint headed, Reply *response
+    Buffer *buffer, const uint8_t *at, const uint8_t *line, const uint8_t *end, bint headed, Response *response
 ) noexcept nogil:
     """Take a message. Its first line, without the verb, is *at* .. *line*: subject, sid, [reply,] [head size,] size."""
     cdef const uint8_t *words[WORDS_MAX + 1]
@@ -127,7 +127,7 @@ cdef int message(
 
 
 cdef void read_message(
-    const uint8_t *data, int64_t head_size, int64_t size, bint headed, Reply *response
+    const uint8_t *data, int64_t head_size, int64_t size, bint headed, Response *response
 ) noexcept nogil:
     """Read the body of a message.
 

@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memchr, memset
 
 from dynafast._ext.load.wire cimport (
-    CONTROL, FAILED, FOUND, MISSING, STORED, Reply, Buffer, Codec, Put, Wire, fail, line_end, put_bytes, put_decimal,
+    CONTROL, FAILED, FOUND, MISSING, STORED, Response, Buffer, Codec, Put, Wire, fail, line_end, put_bytes, put_decimal,
     put_text, reserve, take_decimal,
     wrap_codec,
 )
@@ -45,7 +45,7 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
     return 0
 
 
-cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
+cdef int next_response(Wire *wire, Response *response) noexcept nogil:
     """Take one response. If a WAIT follows each SET, its response counts for both, and an error ends the connection."""
     cdef Buffer *buffer = &wire.input
     cdef const uint8_t *data = buffer.data + buffer.start
@@ -56,7 +56,7 @@ cdef int next_response(Wire *wire, Reply *response) noexcept nogil:
     cdef size_t used
     if line is NULL:
         return 0
-    memset(response, 0, sizeof(Reply))
+    memset(response, 0, sizeof(Response))
     response.id = -1
     used = line + 2 - data
     if data[0] == c"+":

@@ -95,7 +95,7 @@ class StreamSockets:
             for listener, make in self._listeners:
                 self._nursery.start_soon(self._accept, listener, make)
             self._nursery.start_soon(self._take_what_is_read)
-            self._nursery.start_soon(self._run_slice)
+            self._nursery.start_soon(self._run_slices)
             self._nursery.start_soon(self._begin_rounds)
             task_status.started()
             await self._sync_as_wanted()
@@ -160,7 +160,7 @@ class StreamSockets:
             self._node.next_round()
             self.pump()
 
-    async def _run_slice(self) -> None:
+    async def _run_slices(self) -> None:
         eager = False
         while True:
             await self._work.wait()

@@ -9,7 +9,7 @@ REDIAL_NS = Backoff(50_000_000, 1_000_000_000)
 REASONS_MAX = 16  # remembered for each peer, whose seeds and addresses may fail in turn
 
 
-class Dialler:
+class RedialPolicy:
     """Chooses which of the peers that the core wants a connection to are dialled now.
 
     Args:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from dynafast.core.node import Node
-from dynafast.shell.redial import Dialler
+from dynafast.shell.redial import RedialPolicy
 from dynafast.shell.sync_interval import SyncInterval
 
 DRAIN_NS = 5_000_000_000  # requests in flight have this long to finish when the node stops
@@ -38,7 +38,7 @@ class TickLoop:
         sync: Callable[[], None],
         ended: Callable[[str], None],
     ) -> None:
-        self.dialler = Dialler(uniform)
+        self.dialler = RedialPolicy(uniform)
         self.stopping = False
         self._node = node
         self._interval = interval

@@ -20,12 +20,12 @@ def replay(result: Result, *, faults: str, bugs: frozenset[str] = frozenset()) -
 
 def last_line(result: Result) -> str:
     """Return the line that a run ends with."""
-    metrics = f"seed={result.seed} ops={result.ops} events={result.events} digest={result.digest}"
+    summary = f"seed={result.seed} ops={result.ops} events={result.events} digest={result.digest}"
     if result.unchecked:
-        metrics += f" unchecked={len(result.unchecked)}"
+        summary += f" unchecked={len(result.unchecked)}"
     if result.violation is None:
-        return f"sim: ok {metrics}"
-    return f"sim: failed invariant={result.violation.invariant} {metrics}"
+        return f"sim: ok {summary}"
+    return f"sim: failed invariant={result.violation.invariant} {summary}"
 
 
 def unchecked(result: Result) -> list[str]:

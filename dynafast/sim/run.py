@@ -234,7 +234,7 @@ class Simulation(SimulatedCluster):
         self._resets_clocks = True
         self.world.after(clock_faults.LOOK_NS, clock_faults.reset_nodes_ahead, self)
 
-    def read_damaged(self) -> None:
+    def read_corrupt(self) -> None:
         """Read every record that was corrupted: a node cannot know of the corruption before it reads the record."""
         for key in sorted(self.corrupt_keys):
             for host in self.hosts:
@@ -267,7 +267,7 @@ class Simulation(SimulatedCluster):
         """End the faults; check that the cluster comes to rest and has everything that was acknowledged."""
         self.end_faults()
         self.wait(self.unrest)
-        self.read_damaged()
+        self.read_corrupt()
         self.converge()
         if self.options.gc_wait_ms:
             ripe = self.time - from_ms(self.options.gc_wait_ms)

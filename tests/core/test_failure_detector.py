@@ -86,7 +86,7 @@ def test_patience_stays_within_its_bounds_whatever_the_answers_took() -> None:
     for took_ns in (1, 5 * MS, 700 * MS, 20_000 * MS):
         watch = PeerWatch(Cluster(1).members[0].node.cluster.peers[b"".join(Cluster(1).members[0].node.cluster.peers)])
         for _ in range(50):
-            watch.answered(took_ns)
+            watch.record_response(took_ns)
         assert PATIENCE_MIN_NS <= watch.patience_ns() <= PATIENCE_MAX_NS
 
 

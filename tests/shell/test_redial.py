@@ -1,6 +1,6 @@
 """Which peers are dialled when."""
 
-from dynafast.shell.redial import REDIAL_NS, Dialler
+from dynafast.shell.redial import REDIAL_NS, RedialPolicy
 
 PEER, OTHER = b"peer----", b"other---"
 MS = 1_000_000
@@ -12,7 +12,7 @@ def longest(_low: float, high: float) -> float:
 
 
 def test_each_wanted_peer_is_dialled_once_at_a_time() -> None:
-    dialler = Dialler(longest)
+    dialler = RedialPolicy(longest)
     assert dialler.due(WANTED, 0) == [(PEER, "n1:7411"), (OTHER, "n2:7411")]
     assert dialler.busy
     assert dialler.due(WANTED, 1) == []
@@ -23,7 +23,7 @@ def test_each_wanted_peer_is_dialled_once_at_a_time() -> None:
     assert not dialler.busy
 
 
-def pause_ns(dialler: Dialler, now_ns: int) -> int:
+def pause_ns(dialler: RedialPolicy, now_ns: int) -> int:
     """Let a try fail now; return after how long the next one is due."""
     dialler.failed(PEER, now_ns)
     after = next(ms for ms in range(10_000) if dialler.due({PEER: "n1:7411"}, now_ns + ms * MS))
@@ -31,19 +31,19 @@ def pause_ns(dialler: Dialler, now_ns: int) -> int:
 
 
 def test_pause_after_a_failure_doubles_up_to_its_maximum_and_begins_anew_after_a_connection() -> None:
-    dialler = Dialler(longest)
+    dialler = RedialPolicy(longest)
     assert [pause_ns(dialler, 0) // MS for _ in range(7)] == [50, 100, 200, 400, 800, 1000, 1000]
     dialler.connected(PEER)
     assert pause_ns(dialler, 0) == REDIAL_NS.first
 
 
 def test_pause_is_drawn_so_that_two_nodes_do_not_dial_in_step() -> None:
-    dialler = Dialler(lambda low, _high: low)
+    dialler = RedialPolicy(lambda low, _high: low)
     assert pause_ns(dialler, 0) == REDIAL_NS.first // 2
 
 
 def test_each_reason_is_logged_once_for_each_outage() -> None:
-    dialler = Dialler(longest)
+    dialler = RedialPolicy(longest)
     reasons = ["refused", "no response", "refused"]
     assert [dialler.is_news(PEER, reason) for reason in reasons] == [True, True, False]
     dialler.connected(PEER)

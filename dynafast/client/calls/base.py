@@ -132,8 +132,8 @@ class BaseCalls(Caller):
             some, waiting = waiting[:count], waiting[count:]
             self._renew_limit(timeout)
             size, failed = 1, []
-            answers = yield from self._together(begin, [requests[number] for number in some])
-            for number, response in zip(some, answers, strict=True):
+            responses = yield from self._together(begin, [requests[number] for number in some])
+            for number, response in zip(some, responses, strict=True):
                 found[number] = response
                 if isinstance(response, DynafastError):
                     failed.append(number)

@@ -349,8 +349,8 @@ def _checked_limit(limit: object) -> int | None:
     return limit
 
 
-def _raise_first(answers: Iterable[object]) -> None:
-    for response in answers:
+def _raise_first(responses: Iterable[object]) -> None:
+    for response in responses:
         if isinstance(response, DynafastError):
             raise response
 

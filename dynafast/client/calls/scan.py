@@ -90,11 +90,11 @@ class ScanCalls(AtomicCalls):
             return Exchange(self._core, request, self._deadline, self._owner)
 
         self._limit(timeout)
-        answers = yield from self._together(begin, [(segment.cursor,) for segment in segments])
+        responses = yield from self._together(begin, [(segment.cursor,) for segment in segments])
         found: list[bytes] = []
         left: list[Segment] = []
         quorums: list[int] = []
-        for (_, end, ring), response in zip(segments, answers, strict=True):
+        for (_, end, ring), response in zip(segments, responses, strict=True):
             if isinstance(response, DynafastError):
                 raise response
             keys, cursor, replicas = page_in(response.result)

@@ -116,8 +116,8 @@ class Check:
 
         self.runner.requests.call(peer, op, fields, timeout_ms=RESPONSE_MS, done=done)  # fixed: an operator waits
 
-    def _saw(self, node: bytes, partitions: list[int], answers: list[tuple[int | None, int]]) -> None:
-        for partition, (root, seats) in zip(partitions, answers, strict=True):
+    def _saw(self, node: bytes, partitions: list[int], responses: list[tuple[int | None, int]]) -> None:
+        for partition, (root, seats) in zip(partitions, responses, strict=True):
             is_known = self.cluster.seats.serves(node, partition)
             self._seen.setdefault(partition, []).append((root, seats if is_known else 0))
 
@@ -129,11 +129,11 @@ class Check:
         self.unreachable, self.hints = self._failed, self._counted
         self.divergent = set()
         for partition in sorted(self.unclean):
-            answers = self._seen.get(partition, [])
-            roots = {root for root, _ in answers}
-            if not all(seats for _, seats in answers) or len(roots) > 1 or None in roots:
+            responses = self._seen.get(partition, [])
+            roots = {root for root, _ in responses}
+            if not all(seats for _, seats in responses) or len(roots) > 1 or None in roots:
                 self.divergent.add(partition)
-            elif len(answers) == len(self.cluster.targets(partition)):
+            elif len(responses) == len(self.cluster.targets(partition)):
                 self.unclean.discard(partition)
             elif not self.unreachable:  # the targets have changed meanwhile
                 self.divergent.add(partition)

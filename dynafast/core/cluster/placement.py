@@ -195,15 +195,15 @@ def _zone_shares(hosts: Sequence[_Host], fair: Sequence[Fraction], targets: int,
         min(Fraction(1), share * _STRETCH) - share if totals[host.zone] < 1 else Fraction(0)
         for host, share in zip(hosts, fair, strict=True)
     ]
-    room = dict.fromkeys(totals, Fraction(0))
+    headroom = dict.fromkeys(totals, Fraction(0))
     for host, more in zip(hosts, growth, strict=True):
-        room[host.zone] += more
+        headroom[host.zone] += more
     # A host at its limit of one has fewer replicas than its weight asks for, and gives none away. The other hosts of a
     # heavy zone give up to half of theirs.
     spare = dict.fromkeys(totals, Fraction(0))
     for host, share in zip(hosts, fair, strict=True):
         spare[host.zone] += share if share < 1 else 0
-    taking = {zone: min(room[zone], max(Fraction(0), 1 - totals[zone])) for zone in totals}
+    taking = {zone: min(headroom[zone], max(Fraction(0), 1 - totals[zone])) for zone in totals}
     giving = {zone: min(spare[zone] / 2, max(Fraction(0), totals[zone] - 1)) for zone in totals}
     taken, given = sum(taking.values(), Fraction(0)), sum(giving.values(), Fraction(0))
     moved = min(taken, given)
@@ -215,7 +215,7 @@ def _zone_shares(hosts: Sequence[_Host], fair: Sequence[Fraction], targets: int,
         if giving[host.zone] and share < 1:
             share -= share * giving[host.zone] / spare[host.zone] * moved / given
         elif more:
-            share += more * taking[host.zone] / room[host.zone] * moved / taken
+            share += more * taking[host.zone] / headroom[host.zone] * moved / taken
         shares.append(share)
     return shares
 

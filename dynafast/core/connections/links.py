@@ -50,7 +50,7 @@ class Links:
         self.callers: dict[Connection, None] = {}  # the order of a set would differ from run to run
         self._seeds = list(seeds)
         self._incarnations = runner.component(Incarnations)
-        self._upgrade = runner.component(FormatSwitch)
+        self._format_switch = runner.component(FormatSwitch)
         self._dialled: set[bytes] = set()  # peers to which this node has opened a connection
         self._inbound: dict[bytes, list[Connection]] = {}  # node -> the connections that it has opened
         self._arrived: dict[bytes, None] = {}  # nodes that have connected since the last call of `arrived`
@@ -98,7 +98,7 @@ class Links:
 
     def hello_to(self, node: bytes) -> dict[str, object]:
         """Return the fields of this node's HELLO to peer *node*."""
-        return hello(self._cluster.own, cluster=self._cluster.facts.cluster, to=node) | self._upgrade.told()
+        return hello(self._cluster.own, cluster=self._cluster.facts.cluster, to=node) | self._format_switch.told()
 
     def linked(self, connection: Connection, fields: dict[Any, Any]) -> None:
         """A peer has responded to this node's HELLO: requests can be sent to it. Raises RefusedError."""
@@ -111,7 +111,7 @@ class Links:
             raise
         if fields.get("node") != peer.id or fields.get("cluster") != cluster.facts.cluster:
             raise RefusedError("a different node is at this address", code="wrong-node")
-        self._upgrade.check_peer(fields)
+        self._format_switch.check_peer(fields)
         if peer.me:  # the last address of this node leads here too
             self._incarnations.proceed()
             connection.close()
@@ -207,7 +207,7 @@ class Links:
             "node": own.id,
             "name": own.name,
             **own.start.to_wire(),
-            **self._upgrade.told(),
+            **self._format_switch.told(),
             "ops": [op.value for op in Op],
             **self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }
@@ -219,7 +219,7 @@ class Links:
         known = self._cluster.membership.entries.get(id)
         if known is not None and not known.member:
             raise RefusedError("this node was removed from the cluster and cannot come back", code="removed")
-        self._upgrade.check_peer(fields)
+        self._format_switch.check_peer(fields)
         if self._incarnations.check_caller(fields):
             # Read nothing more that earlier starts of the node have sent: their records may predate a
             # collection that has since deleted tombstones.

@@ -276,8 +276,8 @@ class _Request:
     that version.
     """
 
-    def __init__(self, task: Applier, writer: Writer, states: States, done: Done, *, keeps_versions: bool) -> None:
-        self._task, self._cluster, self._writer, self._done = task, task.cluster, writer, done
+    def __init__(self, handler: Applier, writer: Writer, states: States, done: Done, *, keeps_versions: bool) -> None:
+        self._handler, self._cluster, self._writer, self._done = handler, handler.cluster, writer, done
         self._states, self._keeps_versions = states, keeps_versions
         self._batch: Batch
         self._step = ""
@@ -297,7 +297,7 @@ class _Request:
         cluster, writer = self._cluster, self._writer
         cluster.clock.observe(writer.time)
         self._epoch = cluster.replica.epoch
-        if self._task.is_late(writer) or cluster.clock.is_future(writer.time):
+        if self._handler.is_late(writer) or cluster.clock.is_future(writer.time):
             self._fail(RefusedError("the request took too long to arrive", code="late"))
         else:
             self._begin("read")
@@ -311,7 +311,7 @@ class _Request:
             return self._batch.writes(self._collected, self._keeps_versions)
         if step == "recheck":
             return self._batch.reads()
-        requests = self._task.runner.requests
+        requests = self._handler.runner.requests
         if isinstance(self._states, StatePage):
             self._batch = PageBatch(requests, self._writer, self._states, self._is_enough)
         else:
@@ -326,7 +326,9 @@ class _Request:
             return
         self._step, self._awaited = step, len(loads) + 1
         for kind, peer, rows, keys in loads:
-            self._task.ask(peer, [kind, list(self._writer), self._epoch, rows], partial(self._heard, step, peer, keys))
+            self._handler.ask(
+                peer, [kind, list(self._writer), self._epoch, rows], partial(self._heard, step, peer, keys)
+            )
         self._advance(step)
 
     def _is_enough(self, votes: Votes, holders: tuple[Peer, ...]) -> bool:

@@ -20,7 +20,7 @@ from dynafast.limits import APPLY_AGE_MAX_MS, APPLY_MAX_COUNT, APPLY_NUMBER_MAX,
 from dynafast.protocol import APPENDS, ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE, is_uint
 
 AGE_MAX = from_ms(APPLY_AGE_MAX_MS)
-ATOMIC_END_MAX = from_ms(END_MAX)  # Redis commands can set an expiry as late as this
+ATOMIC_EXPIRY_MAX = from_ms(END_MAX)  # Redis commands can set an expiry as late as this
 
 
 class Writer(NamedTuple):
@@ -98,7 +98,7 @@ def _row(fields: object) -> Row:
     row = Row(*fields)
     if not isinstance(row.key, bytes) or not 0 < len(row.key) <= KEY_MAX or row.key == ATOMIC_PREFIX:
         raise BadRequestError(f"the key of a state must be a byte string of 1 to {KEY_MAX} bytes")
-    end_max = ATOMIC_END_MAX if row.is_atomic else APPLY_NUMBER_MAX
+    end_max = ATOMIC_EXPIRY_MAX if row.is_atomic else APPLY_NUMBER_MAX
     if not isinstance(row.values, list) or not all(_is_value(pair, end_max) for pair in row.values):
         raise BadRequestError(f"{row.key!r} must have a list of [value of at most {VALUE_MAX} bytes, expiry]")
     flags = (0, IS_COLLECTION, KEEPS_VALUE) if row.is_atomic else (0, APPENDS)

@@ -229,7 +229,7 @@ class _Page:
         unsure: the object keys that need the feed's read.
     """
 
-    task: PageReads
+    handler: PageReads
     wanted: Selection
     end: int | None
     packed: bool = field(kw_only=True)
@@ -238,9 +238,9 @@ class _Page:
 
     def response(self, relayed: list[Any] | None) -> Generator[Step, Any, object]:
         """Return the response. A node that cannot read the first partition sends *relayed* to one that can."""
-        task, facts = self.task, self.task.cluster.facts
+        handler, facts = self.handler, self.handler.cluster.facts
         yield Rest()
-        now, budget = task.runner.requests.time, task.budget(packed=self.packed)
+        now, budget = handler.runner.requests.time, handler.budget(packed=self.packed)
         partition, after = self.wanted.start
         after = after or partition_range(partition, facts.partitions)[0]
         end = partition_range(0, 1)[1] if self.end is None else self.end.to_bytes(8, "big")
@@ -249,7 +249,7 @@ class _Page:
         yield from self._read(after, end, now, budget)
         if not self.extents:
             return (yield from self._relay(partition, relayed))
-        yield from task.synced()
+        yield from handler.synced()
         yield from self._match(now)
         states = yield from self._resolve(budget.size)
         if not self.extents or (until := self.extents[-1].until) <= after:
@@ -262,28 +262,28 @@ class _Page:
         return {
             "page": pack_states(records if self.packed else [], now),
             "states": [[key[8:], state] for key, state in states],
-            "cursor": None if until == end else cursor_at(facts.cluster, task.cluster.partition_of(until), until),
+            "cursor": None if until == end else cursor_at(facts.cluster, handler.cluster.partition_of(until), until),
             "partitions": facts.partitions,
-            "load": round(100 * max(budget.load, len(self.extents) / task.runner.scan_partitions)),
+            "load": round(100 * max(budget.load, len(self.extents) / handler.runner.scan_partitions)),
         }
 
     def _read(self, after: bytes, end: bytes, now: int, budget: _Budget) -> Conversation:
         """Read extents, until the budget is spent or this node lacks a partition."""
-        task, cluster = self.task, self.task.cluster
-        while after < end and len(self.extents) < task.runner.scan_partitions:
+        handler, cluster = self.handler, self.handler.cluster
+        while after < end and len(self.extents) < handler.runner.scan_partitions:
             until = min(end, partition_range(cluster.partition_of(after), cluster.facts.partitions)[1])
-            extent = task.extent(self.wanted, after, until, now)
-            is_whole = yield from task.read(extent, self.wanted, budget)
+            extent = handler.extent(self.wanted, after, until, now)
+            is_whole = yield from handler.read(extent, self.wanted, budget)
             if extent.seats:
                 extent.votes = ((cluster.me.host, extent.seats),)
                 self.extents.append(extent)
                 self.unsure.update(extent.listing.unsure)
-            if not is_whole or task.is_spent(budget):
+            if not is_whole or handler.is_spent(budget):
                 return
             after = until
 
     def _relay(self, partition: int, fields: list[Any] | None) -> Generator[Step, Any, object]:
-        for peer in self.task.cluster.view.holders[partition]:
+        for peer in self.handler.cluster.view.holders[partition]:
             if fields is not None and not peer.me and peer.usable:
                 with suppress(DynafastError):
                     return (yield Ask(peer, Op.PAGE, fields))
@@ -291,7 +291,7 @@ class _Page:
 
     def _match(self, now: int) -> Conversation:
         """Ask one seat after the other, until each extent has enough. The page ends before one that has too few."""
-        holders = self.task.cluster.view.holders
+        holders = self.handler.cluster.view.holders
         for peer in dict.fromkeys(peer for extent in self.extents for peer in holders[extent.partition]):
             asked = [one for one in self.extents if peer in holders[one.partition] and not self._has_enough(one)]
             if asked and not peer.me and peer.usable:
@@ -319,13 +319,13 @@ class _Page:
         extent.votes += ((peer.host, seats),)
 
     def _has_enough(self, extent: _Extent) -> bool:
-        cluster = self.task.cluster
+        cluster = self.handler.cluster
         hosts = len({peer.host for peer in cluster.view.holders[extent.partition]})
         return has_seats(extent.votes, self._quorum(), hosts, cluster.facts.replicas)
 
     def _quorum(self) -> int:
         """Return how many seats must be heard: a majority, and enough to see every acknowledged write."""
-        facts = self.task.cluster.facts
+        facts = self.handler.cluster.facts
         return max(majority(facts.replicas), facts.read_quorum, overlapping(facts.write_quorum, facts.replicas))
 
     def _end_at(self, until: bytes) -> None:
@@ -338,11 +338,11 @@ class _Page:
         """Return the states of the unsure keys, by the feed's read. *size*: of the page's values so far."""
         until = self.extents[-1].until if self.extents else b""
         keys, found = sorted(key for key in self.unsure if key <= until), list[tuple[bytes, State]]()
-        until_ns = self.task.runner.now_ns + PAGE_NS
+        until_ns = self.handler.runner.now_ns + PAGE_NS
         while some := keys[len(found) : len(found) + FEED_KEYS_MAX]:
             count = len(found)
-            if not found or (size < 2 * SIZE_MAX and self.task.runner.now_ns < until_ns):
-                read = partial(self.task.runner.component(FeedReads).read, [key[8:] for key in some], self._quorum())
+            if not found or (size < 2 * SIZE_MAX and self.handler.runner.now_ns < until_ns):
+                read = partial(self.handler.runner.component(FeedReads).read, [key[8:] for key in some], self._quorum())
                 for key, state in zip(some, (yield Await(read)), strict=True):
                     if state is None:
                         break

@@ -185,11 +185,11 @@ class Standby(BackgroundTask):
             self._promoters = [*(other for other in self._promoters if not other.lost), connection]
             connection.reply(id, {})
         elif step in ("majority", "all"):
-            self._round(connection, id, None if fields[1] is None else role, everybody=step == "all")
+            self._ask_members(connection, id, None if fields[1] is None else role, everybody=step == "all")
         else:
             raise BadRequestError("STANDBY must be [majority, all or admit, role or null]")
 
-    def _round(self, connection: Connection, id: int, wanted: ClusterRole | None, *, everybody: bool) -> None:
+    def _ask_members(self, connection: Connection, id: int, wanted: ClusterRole | None, *, everybody: bool) -> None:
         """Have the members merge *wanted*, or only report their roles if it is None. Respond once enough have."""
         cluster = self.cluster
         peers = [cluster.peers[entry.id] for entry in cluster.members()]

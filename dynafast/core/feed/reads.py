@@ -226,8 +226,8 @@ class FeedReads(RequestHandler):
 class _Read:
     """One STATES. It compares the replicas, then resolves the keys on which they differ, and calls *done* once."""
 
-    def __init__(self, task: FeedReads, quorum: int, done: Callable[[list[State | None]], None]) -> None:
-        self._task, self._cluster, self._done = task, task.cluster, done
+    def __init__(self, handler: FeedReads, quorum: int, done: Callable[[list[State | None]], None]) -> None:
+        self._handler, self._cluster, self._done = handler, handler.cluster, done
         self._replicas = self._cluster.facts.replicas
         self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
         self._epoch = self._cluster.replica.epoch  # the lowest GC epoch in which one of the records was read
@@ -244,7 +244,7 @@ class _Read:
         for name in keys:
             if size >= SIZE_MAX:
                 break
-            key = object_key(self._task.runner.requests.position(name), name)
+            key = object_key(self._handler.runner.requests.position(name), name)
             partition = cluster.partition_of(key)
             holders = cluster.view.holders[partition]
             one = _ReadKey(key, holders, len({peer.host for peer in holders}), ABSENT, ABSENT)
@@ -258,9 +258,9 @@ class _Read:
         self._awaited = len(asks) + 1
         for peer, some in asks.items():
             rows = [[one.key, one.own.digest()] for one in some]
-            self._task.ask(peer, Op.CONFIRM, [self._epoch, rows], partial(self._compared, peer, some))
+            self._handler.ask(peer, Op.CONFIRM, [self._epoch, rows], partial(self._compared, peer, some))
         own = [self._epoch, [[seats, True] for _, seats in readable]]
-        self._task.after_sync(partial(self._compared, cluster.me, [one for one, _ in readable], own, None))
+        self._handler.after_sync(partial(self._compared, cluster.me, [one for one, _ in readable], own, None))
 
     def _own_record(self, key: bytes) -> Record:
         return self._cluster.replica.read(key) or ABSENT
@@ -307,9 +307,9 @@ class _Read:
         self._awaited = len(writes) + len(agreements) + 1
         for peer, some in writes.items():
             rows = [[one.key, one.merged.encode()] for one in some]
-            self._task.ask(peer, Op.CONFIRM, [self._epoch, rows], partial(self._written, peer, some))
+            self._handler.ask(peer, Op.CONFIRM, [self._epoch, rows], partial(self._written, peer, some))
         for peer, some in agreements.items():
-            self._task.ask(peer, Op.SETTLE, [[one.key for one in some]], partial(self._settled, some))
+            self._handler.ask(peer, Op.SETTLE, [[one.key for one in some]], partial(self._settled, some))
         self._advance()
 
     def _written(self, peer: Peer, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:

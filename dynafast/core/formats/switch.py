@@ -123,7 +123,7 @@ class FormatSwitch(RequestHandler):
 
         match fields:
             case [str(request), True] if request in ROUNDS:
-                self._round(ROUNDS[request], done)
+                self._run_steps(ROUNDS[request], done)
             case [str(step), False] if connection.peer is not None and step in STEPS:
                 self._do(step, done)
             case [str(step), False] if connection.peer is not None and step in FOLLOW:
@@ -146,7 +146,7 @@ class FormatSwitch(RequestHandler):
         else:
             self.runner.after_sync(lambda: done(self.stage, None))
 
-    def _round(self, steps: Sequence[str], done: Done) -> None:
+    def _run_steps(self, steps: Sequence[str], done: Done) -> None:
         """Have all members do the first of *steps*, and continue with the rest if all have."""
         members = self.cluster.members()
         stages: list[FormatStage] = []
@@ -162,7 +162,7 @@ class FormatSwitch(RequestHandler):
             if problems:
                 done(None, RefusedError("; ".join(sorted(problems)), code="unreachable"))
             elif steps[1:]:
-                self._round(steps[1:], done)
+                self._run_steps(steps[1:], done)
             else:
                 done(min(stages), None)
 

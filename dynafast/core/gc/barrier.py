@@ -132,7 +132,7 @@ class Barriers(RequestHandler):
             self._fail(responses.problem)
         elif view != epochs.view_hash(self.cluster):
             self._fail("the members have changed")
-        elif (barrier := _read_fence(epoch, view, reports)) is None:
+        elif (barrier := _read_barrier(epoch, view, reports)) is None:
             self._fail("a member has sent a malformed report")
         else:
             self.runner.trace("round.agreed", number=epoch, busy=len(barrier.busy), unclear=len(barrier.unclear))
@@ -167,7 +167,7 @@ class Barriers(RequestHandler):
         self.runner.after_sync(partial(connection.reply, id, self._report()))
 
     def _handle_result(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        if (barrier := _read_fence(*fields)) is None:
+        if (barrier := _read_barrier(*fields)) is None:
             raise PeerProtocolError("GC_FENCED must be [epoch, hash of the view, [[node, report], ...]]")
         connection.reply(id, None)
         self._passed(barrier)
@@ -203,7 +203,7 @@ class Barriers(RequestHandler):
         return found
 
 
-def _read_fence(epoch: object, view: object, reports: object) -> Barrier | None:
+def _read_barrier(epoch: object, view: object, reports: object) -> Barrier | None:
     """Combine the reports of all members. Return None if anything is malformed."""
     if not (is_uint(epoch) and is_uint(view) and isinstance(reports, list)):
         return None

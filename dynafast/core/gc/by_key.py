@@ -103,7 +103,7 @@ class _Collection:
     view: int
     items: list[KeyAction]
     members: list[bytes]
-    answers: dict[bytes, bytes] = field(default_factory=dict)  # node -> a HOLDS_ number for each item
+    responses: dict[bytes, bytes] = field(default_factory=dict)  # node -> a HOLDS_ number for each item
     agreed: list[KeyAction] | None = None  # what all members have agreed to; None: not decided yet
     unreaped: set[bytes] = field(default_factory=set)  # nodes that have not carried out the collection yet
     asked: set[bytes] = field(default_factory=set)  # those of them whose response to REAP is awaited
@@ -135,7 +135,7 @@ class KeyCollection(BackgroundTask):
         self._collection: _Collection | None = None
         self._prefetching = False  # whether the members are loading the records of the next collection
         self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
-        self._next_round_ns = 0
+        self._next_collection_ns = 0
         self._trip_ns = 0  # how long the members took to respond to the last ROUND
         self._spaced_ns = 0  # before this time, only a full collection may begin
         self._reason: str | None = None  # why no collection could begin
@@ -173,10 +173,10 @@ class KeyCollection(BackgroundTask):
             if self._collection.agreed is not None and now_ns >= self._collection.again_ns:
                 self._collection.again_ns = now_ns + AGAIN_NS
                 self._reap(self._collection)
-        elif now_ns >= self._next_round_ns and len(self._waiting) >= (
+        elif now_ns >= self._next_collection_ns and len(self._waiting) >= (
             ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
         ):
-            self._next_round_ns = now_ns + PAUSE_NS
+            self._next_collection_ns = now_ns + PAUSE_NS
             if self.cluster.store.is_slow and epochs.obstacle(self) is None:
                 self._prefetch(now_ns)
             else:
@@ -249,7 +249,7 @@ class KeyCollection(BackgroundTask):
         this = _Collection(
             number=number, view=epochs.view_hash(cluster), items=items, members=[cluster.own.id, *others]
         )
-        this.answers[cluster.own.id] = bytes([HOLDS_SAME]) * len(items)
+        this.responses[cluster.own.id] = bytes([HOLDS_SAME]) * len(items)
         self._collection = this
         runner.trace("round.begun", number=number, keys=len(items))
         runner.after_sync(lambda: self._ask(this))
@@ -310,8 +310,8 @@ class KeyCollection(BackgroundTask):
             if self._collection is not this or this.agreed is not None:
                 return
             if error is None and isinstance(result, bytes) and len(result) == len(this.items):
-                this.answers[id] = result
-                if len(this.answers) == len(this.members):
+                this.responses[id] = result
+                if len(this.responses) == len(this.members):
                     self._decide(this)
                 return
             epochs.catch_up(self.cluster, error)
@@ -329,7 +329,7 @@ class KeyCollection(BackgroundTask):
 
     def _pause(self, least_ns: int) -> None:
         random_ns = self.runner.random64() % PAUSE_RANDOM_MS * 1_000_000
-        self._next_round_ns = max(self._next_round_ns, self.runner.now_ns + least_ns + random_ns)
+        self._next_collection_ns = max(self._next_collection_ns, self.runner.now_ns + least_ns + random_ns)
 
     def _space(self, this: _Collection) -> None:
         """Delay the next collection in proportion to the round-trip time. Ignore one slow trip: it may be a stall."""
@@ -359,7 +359,7 @@ class KeyCollection(BackgroundTask):
         agreed = set(this.agreed)
         this.unreaped = {
             id
-            for id, response in this.answers.items()
+            for id, response in this.responses.items()
             if any(holds == HOLDS_SAME and item in agreed for holds, item in zip(response, this.items, strict=True))
         }
         self.runner.trace("round.agreed", number=this.number, keys=len(agreed), of=len(this.items))
@@ -372,7 +372,7 @@ class KeyCollection(BackgroundTask):
         """
         targets = self.cluster.targets(self.cluster.partition_of(item.key))
         for id in this.members:
-            holds = this.answers[id][index]
+            holds = this.responses[id][index]
             if holds == HOLDS_SAME or (holds == HOLDS_NOTHING and id not in targets):
                 continue
             return f"{self.cluster.peers[id].name} {OBJECTIONS.get(holds, 'does not agree')}"
@@ -391,7 +391,7 @@ class KeyCollection(BackgroundTask):
         for id in sorted(this.unreaped - this.asked):
             if id == cluster.own.id:
                 try:
-                    self._take_away(items)
+                    self._apply_reap(items)
                 except StoreError as error:
                     self._reason = str(error)
                 else:
@@ -446,10 +446,10 @@ class KeyCollection(BackgroundTask):
         runner.after_sync(lambda: connection.reply(id, response))
 
     def _handle_reap(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        self._take_away(_read_reap(fields[0]))
+        self._apply_reap(_read_reap(fields[0]))
         self.runner.after_sync(lambda: connection.reply(id, None))
 
-    def _take_away(self, items: list[KeyAction]) -> None:
+    def _apply_reap(self, items: list[KeyAction]) -> None:
         """Carry out what was agreed. Raises StoreError if a part is not done, and the leader must then ask again."""
         done = []
         for item in items:

@@ -97,12 +97,12 @@ class PageCollection(BackgroundTask):
         self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=True)
         self._steps, self._barriers = runner.component(PageSteps), runner.component(Barriers)
         self._by_key, self._backlog = runner.component(KeyCollection), runner.component(Backlog)
-        self._barriers.on_barrier = self._pass_fence
+        self._barriers.on_barrier = self._pass_barrier
         self._sealed_ns = 0
         self._verifying = 0
         self._verify_ns = 0  # after a failure: when to verify again
         self._verified: list[_Verified] = []
-        self._fenced: deque[tuple[_Verified, Barrier]] = deque()
+        self._past_barrier: deque[tuple[_Verified, Barrier]] = deque()
         self._reaps: dict[int, _Reap] = {}  # by their slot in the window
         self._failure: str | None = None  # of the last verification
         self._objection: str | None = None  # why keys were last left out of a page
@@ -139,7 +139,7 @@ class PageCollection(BackgroundTask):
 
         A page costs each of its replicas two syncs, however small it is. Under load, the pause between two is longer.
         """
-        rest_ns, is_queueing = self.runner.rest_ms * 1_000_000, self.queue.ready or self._fenced
+        rest_ns, is_queueing = self.runner.rest_ms * 1_000_000, self.queue.ready or self._past_barrier
         pause_ns = rest_ns if is_queueing else rest_ns // SEALS_PER_REST
         if self.runner.now_ns >= self._sealed_ns + pause_ns and self.queue.seal():
             self._sealed_ns = self.runner.now_ns
@@ -229,21 +229,21 @@ class PageCollection(BackgroundTask):
 
     # ---- the leader reaps
 
-    def _pass_fence(self, barrier: Barrier) -> None:
+    def _pass_barrier(self, barrier: Barrier) -> None:
         waiting, self._verified = self._verified, []
         for verified in waiting:
             if not (verified.has_same_replicas(barrier) and verified.is_intact(barrier)):
                 self.queue.ready.append(verified.page)
             elif verified.precedes(barrier) and verified.is_covered(barrier):
-                self._fenced.append((verified, barrier))
+                self._past_barrier.append((verified, barrier))
             else:
                 self._verified.append(verified)
         self._reap_next()
 
     def _reap_next(self) -> None:
         for slot in range(WINDOW_PAGES):
-            if self._fenced and slot not in self._reaps:
-                verified, barrier = self._fenced.popleft()
+            if self._past_barrier and slot not in self._reaps:
+                verified, barrier = self._past_barrier.popleft()
                 shares = verified.page.shares(self._cleared(verified, barrier), self.cluster.replica)
                 self._reaps[slot] = _Reap(verified.page, shares)
                 self._ask_to_reap(slot)

@@ -70,7 +70,7 @@ class PeerWatch:
         """Return for how long the peer has been silent while a heartbeat is in flight; 0 if none is."""
         return now_ns - max(self.sent_ns, self.peer.heard_ns) if self.waits else 0
 
-    def answered(self, took_ns: int) -> None:
+    def record_response(self, took_ns: int) -> None:
         """Learn from a response that took *took_ns*."""
         if self.mean_ns:
             self.spread_ns += (abs(took_ns - self.mean_ns) - self.spread_ns) // 4
@@ -87,7 +87,7 @@ class FailureDetector(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._watches: dict[bytes, PeerWatch] = {}
-        self._round: deque[PeerWatch] = deque()  # sorted by the time of the next look
+        self._queue: deque[PeerWatch] = deque()  # sorted by the time of the next look
         self._dialled: dict[Connection, int] = {}  # connection whose hello has no response yet -> when it was opened
         self._mute: set[bytes] = set()  # peers whose failure to respond to a hello was logged
         self._ticked_ns = 0
@@ -106,7 +106,7 @@ class FailureDetector(BackgroundTask):
         self._forget(peer)
         self._mute.discard(peer.id)
         watch = self._watches[peer.id] = PeerWatch(peer)
-        self._round.appendleft(watch)
+        self._queue.appendleft(watch)
         report = self.cluster.reports.get(peer.id)
         if report is not None:  # the peer may have restarted, which resets its count
             self.cluster.reports[peer.id] = report._replace(sequence=None)
@@ -121,17 +121,17 @@ class FailureDetector(BackgroundTask):
         self._ticked_ns = now_ns
         if self._dialled:
             self._hang_up(now_ns)
-        if not self._round or self._round[0].look_ns > now_ns:
+        if not self._queue or self._queue[0].look_ns > now_ns:
             return
-        look_ns = max(LOOK_NS, LOOK_EACH_NS * len(self._round))
-        ping_ns = max(PING_NS, PING_EACH_NS * len(self._round))
+        look_ns = max(LOOK_NS, LOOK_EACH_NS * len(self._queue))
+        ping_ns = max(PING_NS, PING_EACH_NS * len(self._queue))
         outliers = self.runner.component(HealthMonitor).outliers
-        while self._round and self._round[0].look_ns <= now_ns:
-            watch = self._round.popleft()
+        while self._queue and self._queue[0].look_ns <= now_ns:
+            watch = self._queue.popleft()
             if self._watches.get(watch.peer.id) is not watch or watch.peer.link is None:
                 continue  # the peer has a new connection, and a new watch; or it has none, and cannot be asked
             watch.look_ns = now_ns + look_ns
-            self._round.append(watch)
+            self._queue.append(watch)
             self._judge(watch, now_ns)
             if not watch.waits and (now_ns - watch.sent_ns >= ping_ns or outliers.was_late(watch.peer.id)):
                 self._send(watch, now_ns)
@@ -156,8 +156,8 @@ class FailureDetector(BackgroundTask):
 
     def _forget(self, peer: Peer) -> None:
         earlier = self._watches.pop(peer.id, None)
-        if earlier is not None and earlier in self._round:
-            self._round.remove(earlier)
+        if earlier is not None and earlier in self._queue:
+            self._queue.remove(earlier)
 
     def _judge(self, watch: PeerWatch, now_ns: int) -> None:
         peer, silence_ns = watch.peer, watch.silence_ns(now_ns)
@@ -193,7 +193,7 @@ class FailureDetector(BackgroundTask):
                 return
             now_ns = self.runner.now_ns
             if not was_congested:
-                watch.answered(now_ns - watch.sent_ns)
+                watch.record_response(now_ns - watch.sent_ns)
             flow = self.runner.progress.flows[watch.peer.id]
             flow.echoed_ns, flow.pauses_gc = requested_ns, result.get("pause_gc") is True
             watch.stalled = is_uint(stalled := result.get("stalled_ms")) and stalled * 1_000_000 > STALL_NS

@@ -21,8 +21,8 @@ from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
 
 PERIOD_NS = 1_000_000_000
-QUICK_PERIOD_NS = 50_000_000  # after news, for `QUICK_ROUNDS` exchanges
-QUICK_ROUNDS = 6
+QUICK_PERIOD_NS = 50_000_000  # after news, for `QUICK_EXCHANGES` exchanges
+QUICK_EXCHANGES = 6
 RESPONSE_MS = 3_000
 TELL_MS = 1_000  # for a peer to confirm a removal
 
@@ -33,8 +33,8 @@ class Gossip(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._quick_left = 0  # how many of the next exchanges are quick ones
-        self._round_ns = 0  # when the last exchange began
-        self._next_round_ns = 0
+        self._exchange_ns = 0  # when the last exchange began
+        self._next_exchange_ns = 0
 
     def ops(self) -> Ops:
         """See `Component`."""
@@ -49,18 +49,18 @@ class Gossip(BackgroundTask):
 
     def hurry(self) -> None:
         """Make the next exchanges quick, since there is news. News that arrives meanwhile shares the first one."""
-        self._quick_left = QUICK_ROUNDS
-        self._next_round_ns = min(self._next_round_ns, self._round_ns + QUICK_PERIOD_NS)
+        self._quick_left = QUICK_EXCHANGES
+        self._next_exchange_ns = min(self._next_exchange_ns, self._exchange_ns + QUICK_PERIOD_NS)
 
     def tick(self, now_ns: int) -> None:
         """Begin an exchange with a random peer if one is due."""
-        if now_ns >= self._next_round_ns:
-            self._next_round_ns = now_ns + (QUICK_PERIOD_NS if self._quick_left else PERIOD_NS)
+        if now_ns >= self._next_exchange_ns:
+            self._next_exchange_ns = now_ns + (QUICK_PERIOD_NS if self._quick_left else PERIOD_NS)
             begin = self._exchange if self._quick_left else self._compare_hashes
             self._quick_left = max(0, self._quick_left - 1)
             linked = self.cluster.linked_peers()
             if linked:
-                self._round_ns = now_ns
+                self._exchange_ns = now_ns
                 begin(linked[self.runner.random64() % len(linked)])
 
     def receive(self, message: object) -> dict[str, object]:

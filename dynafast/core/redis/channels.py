@@ -173,7 +173,7 @@ class Channels(BackgroundTask):
         if not names:
             names = [name for name, is_pattern in self._wishes.get(connection, ()) if is_pattern == pattern]
         kind = b"punsubscribe" if pattern else b"unsubscribe"
-        answers: list[list[Any]] = []
+        replies: list[list[Any]] = []
         for name in names:
             if connection in subscribers.get(name, ()):
                 del subscribers[name][connection], self._wishes[connection][name, pattern]
@@ -182,8 +182,8 @@ class Channels(BackgroundTask):
                     del subscribers[name]
                     if pattern:
                         del self._matchers[name]
-            answers.append([kind, name, connection.subscriptions])
-        return tuple(answers) or ([kind, None, connection.subscriptions],)
+            replies.append([kind, name, connection.subscriptions])
+        return tuple(replies) or ([kind, None, connection.subscriptions],)
 
     def close_if(self, has_ended: Callable[[Pass], bool]) -> None:
         """Disconnect the subscribers that subscribed with a token that has since expired or was revoked.

@@ -62,15 +62,15 @@ class FileRepair(BackgroundTask):
     def tick(self, now_ns: int) -> None:
         """Take the next step. Costs next to nothing while no file is corrupt."""
         self._conversations.tick()
-        files, broken = self.cluster.store.corrupt_files, self.cluster.replica.corrupt_partitions
-        if not (files or broken or self._left) or now_ns < self._next_ns:
+        files, corrupt_partitions = self.cluster.store.corrupt_files, self.cluster.replica.corrupt_partitions
+        if not (files or corrupt_partitions or self._left) or now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
         self._follow(files)
         for file in list(files):
             if file not in self._discarding and not self._left[file]:
                 self._discard(file)
-        if not self._conversations.full and (due := sorted(broken.union(*self._left.values()))):
+        if not self._conversations.full and (due := sorted(corrupt_partitions.union(*self._left.values()))):
             self._turn += 1
             first = self._turn * TOGETHER_MAX % len(due)
             self._conversations.start(self._give_up((due[first:] + due[:first])[:TOGETHER_MAX]), self._ended)

@@ -84,10 +84,10 @@ class CorruptionRepair(BackgroundTask):
         That is so while it has corrupt records there that the other seats' copies may still replace. It is also so if
         it has given the partition up, and the other seats have not adopted the new GC epoch yet.
         """
-        damaged = self.cluster.replica.corrupt_keys
+        corrupt = self.cluster.replica.corrupt_keys
         if partition in self._given_up() - self._told:
             return True
-        return bool(damaged) and any(self.cluster.partition_of(key) == partition for key in damaged - self._lost)
+        return bool(corrupt) and any(self.cluster.partition_of(key) == partition for key in corrupt - self._lost)
 
     def offer(self, object_key: bytes, record: Record) -> bool:
         """Replace a corrupt record with that of a peer, if no seat has an intact copy; return whether it was replaced.
@@ -120,7 +120,7 @@ class CorruptionRepair(BackgroundTask):
             return
         if is_atomic_key(object_key):
             self.begin_epoch()
-        found, intact, answered = Record(), 0, False
+        found, intact, responded = Record(), 0, False
         unseen = (1 << self.cluster.facts.replicas) - 1 & ~self.cluster.view.own[partition]
         corrupt_too = 0
         for peer, _ in self.cluster.view.seats(partition):
@@ -134,21 +134,21 @@ class CorruptionRepair(BackgroundTask):
                 corrupt_too += 1
                 continue
             intact += bool(record.context)
-            answered = True
+            responded = True
             found = found.merge(record)
         lost = sum(1 << seat for seat in self.cluster.seats.lost.get(partition, {}))  # the seats of removed nodes
         # A seat that was given to this node cannot respond either: it is taken only once the record is repaired.
         silent = unseen & ~lost & ~self._seats_coming(partition)
         if silent:
             raise DynafastError(f"no response for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
-        if unseen or corrupt_too or not answered:
+        if unseen or corrupt_too or not responded:
             found = found.merge((yield from self._left_over(partition, object_key)))
         if object_key not in replica.corrupt_keys:
             return  # replaced, or dropped with its partition, meanwhile
         with suppress(CorruptRecordError):  # a bad sector may be readable again, and hold the only copy of a write
             found = found.merge(replica.read(object_key) or Record())
         # If the other seats all have nothing, then no quorum ever acknowledged the record, or GC has deleted it.
-        if not found.context and (corrupt_too or not answered):
+        if not found.context and (corrupt_too or not responded):
             if len(self._lost) < LOST_MAX:
                 self._lost.add(object_key)
             raise DynafastError("no seat has an intact copy")

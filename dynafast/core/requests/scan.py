@@ -174,19 +174,19 @@ class Scans(BackgroundTask):
                 yield Rest()
             asking = self._ask(partition, after, wanted.prefix, wanted.need, agreed=agreed, keys_only=keys_only)
             try:
-                answers = yield from asking
+                responses = yield from asking
             except UnavailableError:
                 if resume == wanted.start:
                     raise
                 break  # the next page fails, so a caller can have everything up to here
-            last = min((listed.last for _, listed in answers if listed.last is not None), default=None)
-            rows = yield from self._merged(partition, answers, last, wanted)
-            found += answers[0][1].keys
-            size += sum(map(len, answers[0][1].keys)) + self._add(found, rows, wanted)
+            last = min((listed.last for _, listed in responses if listed.last is not None), default=None)
+            rows = yield from self._merged(partition, responses, last, wanted)
+            found += responses[0][1].keys
+            size += sum(map(len, responses[0][1].keys)) + self._add(found, rows, wanted)
             if wanted.read:
-                size += next((listed.size for peer, listed in answers if peer.me), answers[0][1].size)
-            examined += max(listed.examined for _, listed in answers)
-            agreed = last is not None and len(answers) == 1 and answers[0][0].me
+                size += next((listed.size for peer, listed in responses if peer.me), responses[0][1].size)
+            examined += max(listed.examined for _, listed in responses)
+            agreed = last is not None and len(responses) == 1 and responses[0][0].me
             partition, after = (partition + 1, b"") if last is None else (partition, wanted.skip(last))
             if wanted.bounded and after and not wanted.has(after):  # the caller may not learn the names of other keys
                 resume = max(resume, (partition, max([after[:8], *rows])))
@@ -220,14 +220,14 @@ class Scans(BackgroundTask):
         *agreed* means that enough replicas have already confirmed the root during this request.
         """
         me = self.cluster.me
-        answers: list[tuple[Peer, Listed]] = []
+        responses: list[tuple[Peer, Listed]] = []
         if seats := self.cluster.view.own[partition]:
             if not agreed:
                 root = self.cluster.replica.trees.root(partition)
-                answers = yield from self._ask_others(partition, after, prefix, need, root)
+                responses = yield from self._ask_others(partition, after, prefix, need, root)
             if self.cluster.view.own[partition] & seats:  # else this node has given its seat away meanwhile
-                count = IDLE_COUNT if self.runner.admission.is_idle and not answers else READ_COUNT
-                read = self._read_keys if keys_only and not answers else self._read
+                count = IDLE_COUNT if self.runner.admission.is_idle and not responses else READ_COUNT
+                read = self._read_keys if keys_only and not responses else self._read
                 try:
                     listed, size = read(partition, after, prefix, count)
                 except CorruptRecordError:
@@ -235,7 +235,7 @@ class Scans(BackgroundTask):
                 else:
                     if size >= READ_SIZE:
                         yield Rest()
-                    return [(me, listed), *answers]
+                    return [(me, listed), *responses]
         return (yield from self._ask_others(partition, after, prefix, need, None))
 
     def _ask_others(
@@ -249,7 +249,7 @@ class Scans(BackgroundTask):
         hosts = len({peer.host for peer in view.holders[partition]})
         votes = [] if root is None else [(self.cluster.me.host, view.own[partition])]
         others = (peer for peer in view.holders[partition] if not peer.me and peer.usable)
-        answers: list[tuple[Peer, Listed]] = []
+        responses: list[tuple[Peer, Listed]] = []
         failure = ""
         while (missing := shortfall(votes, need, hosts)) is not None:
             if (peer := next(others, None)) is None:
@@ -263,11 +263,11 @@ class Scans(BackgroundTask):
                 if not seats:
                     seats, listed = _listed((yield Ask(peer, Op.LIST, [partition, after or None, prefix])))
                     if seats:  # else the node has given its seat away meanwhile
-                        answers.append((peer, listed))
+                        responses.append((peer, listed))
                 votes.append((peer.host, seats))
             except DynafastError as error:
                 failure = f": {error}"
-        return answers
+        return responses
 
     def _seats_if_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, int]:
         """Return the seats of *peer* if its tree of the partition has the same *root*, and otherwise 0."""
@@ -281,22 +281,22 @@ class Scans(BackgroundTask):
         raise PeerProtocolError("a response to SAME must be [same, seats]")
 
     def _merged(
-        self, partition: int, answers: list[tuple[Peer, Listed]], last: bytes | None, wanted: Selection
+        self, partition: int, responses: list[tuple[Peer, Listed]], last: bytes | None, wanted: Selection
     ) -> Generator[Step, Any, dict[bytes, Record | None]]:
         """Return the wanted keys up to *last* that have a value, in order, each with its record if values are wanted.
 
         Atomic keys come without their records: what these say was perhaps not agreed.
         """
-        known, unsure = compare_rows([listed.rows for _, listed in answers], last, wanted.atomic, wanted.values)
+        known, unsure = compare_rows([listed.rows for _, listed in responses], last, wanted.atomic, wanted.values)
         known, unsure = wanted.without_other_items(known), wanted.without_other_items(unsure)
         found: dict[bytes, Record | None] = dict.fromkeys(known)
         records: dict[bytes, Record] = {}
-        for peer, listed in answers:
-            same = peer is not answers[0][0]
+        for peer, listed in responses:
+            same = peer is not responses[0][0]
             keys = [
                 key
                 for key in unsure
-                if key in listed.rows and not (same and listed.rows[key] == answers[0][1].rows.get(key))
+                if key in listed.rows and not (same and listed.rows[key] == responses[0][1].rows.get(key))
             ]
             if peer.me:
                 held = [(key, listed.records[key]) for key in keys]

@@ -122,9 +122,9 @@ class Drop(BackgroundTask):
             if error is not None:
                 self.runner.trace("drop.failed", error=str(error))
 
-        self._conversations.start(self._round(holders, partitions), done)
+        self._conversations.start(self._attempt(holders, partitions), done)
 
-    def _round(self, holders: dict[int, list[Peer]], partitions: list[int]) -> Conversation:
+    def _attempt(self, holders: dict[int, list[Peer]], partitions: list[int]) -> Conversation:
         roots = {partition: self.cluster.replica.trees.root(partition) for partition in partitions}
         seats = dict.fromkeys(partitions, 0)
         served: dict[Peer, list[int]] = {}

@@ -96,9 +96,9 @@ class TransferSender(BackgroundTask):
             if peer is not None and peer.link is not None and to not in self._reminded:
                 self._reminded.add(to)
                 fields = [seats[:GIFTS_MAX], self.cluster.membership.removals()]
-                self.runner.call(peer, Op.REMIND, fields, RESPONSE_MS, partial(self._answered, to))
+                self.runner.call(peer, Op.REMIND, fields, RESPONSE_MS, partial(self._reminder_done, to))
 
-    def _answered(self, to: bytes, _result: object, _error: object) -> None:
+    def _reminder_done(self, to: bytes, _result: object, _error: object) -> None:
         self._reminded.discard(to)
 
     def _reminded_by(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -134,14 +134,14 @@ class TransferSender(BackgroundTask):
         response: list[Seat] = []
         gone: set[Seat] = set()
         modes: dict[int, tuple[int, bytes]] = {}
-        spoiled = cluster.replica.corrupt_partitions | {
+        corrupt = cluster.replica.corrupt_partitions | {
             cluster.partition_of(key) for key in cluster.replica.corrupt_keys
         }
         for partition in partitions:
             promised = [
                 Seat(partition, seat, k) for seat, (to, k) in sorted(given.get(partition, {}).items()) if to == asker
             ]
-            seat = None if promised or partition in spoiled or not gives else self._seat_for(asker, partition)
+            seat = None if promised or partition in corrupt or not gives else self._seat_for(asker, partition)
             if seat is not None:
                 gone.add(seat)
                 promised = [Seat(partition, seat.seat, seat.k + 1)]

@@ -159,7 +159,7 @@ BUGS = {
     "stale-drop": Bug(
         "hint-arrives-while-its-partition-is-dropped",
         (*LOST, *STRANDED, "comes-to-rest: keeps hints", "story: the hint survives"),
-        around(Drop, "_round", _clear_early),
+        around(Drop, "_attempt", _clear_early),
         instead(Drop, "_clearance", lambda drop, partition: drop.early[partition]),
         around(Drop, "_drop", _ignore_writes),
     ),

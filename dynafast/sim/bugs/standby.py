@@ -29,7 +29,7 @@ def _skip_expired(apply_: Function, run: Mirror, page: StatePage, time: int) -> 
 
 
 def _fresh_dots(begin: Function, request: Any) -> None:
-    request._writer = request._writer._replace(actor=request._task.runner.random64() | 1)
+    request._writer = request._writer._replace(actor=request._handler.runner.random64() | 1)
     begin(request)
 
 

@@ -158,7 +158,7 @@ def run(sim: Simulation) -> Phases:
             gateway.stop()
         everybody: list[User | Persistent] = [*users, *admins]
         sim.wait(lambda: sim.unrest() if all(one.done for one in everybody) else "users are busy")
-        sim.read_damaged()
+        sim.read_corrupt()
         sim.world.run(sim.world.now + int(STALL_MAX_S * SECOND))
         for number, admin in enumerate(admins):
             complete(sim, f"last round {number}", admin.finish)

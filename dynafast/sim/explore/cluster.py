@@ -43,9 +43,9 @@ _placing = lru_cache(maxsize=8)(place)
 @cache
 def _founded(nodes: int, data_format: int) -> tuple[list[Disk], int]:
     """Return the disks of a new cluster with one partition, in preference order, and the time at which it stopped."""
-    stage = ScenarioCluster(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format)
-    stage.begin()
-    return [host.disk.copy() for host in stage.holders(KEY) + stage.others(KEY)], stage.world.now
+    scenario = ScenarioCluster(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format)
+    scenario.begin()
+    return [host.disk.copy() for host in scenario.holders(KEY) + scenario.others(KEY)], scenario.world.now
 
 
 class Machine:

@@ -169,8 +169,8 @@ class Disk(MemoryStore):
         Each is ``(data, certain)``: *certain* says whether it would survive a power loss. Corrupt objects are left out.
         """
         present = self._stored[Family.OBJECTS].get(key)
-        flushed = self._as_synced(key, present) if self._undo else present
-        both = [(present, True)] if flushed is present else [(present, False), (flushed, True)]
+        synced = self._as_synced(key, present) if self._undo else present
+        both = [(present, True)] if synced is present else [(present, False), (synced, True)]
         return [(data, sure) for stored, sure in both if stored and isinstance(data := try_unseal(key, stored), bytes)]
 
     def _as_synced(self, key: bytes, present: bytes | None) -> bytes | None:

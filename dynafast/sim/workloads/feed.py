@@ -54,11 +54,11 @@ class Follower:
         self.lost: set[str] = set()
         self.quorum = min(sim.options.w, sim.options.replicas // 2 + 1)
 
-    def start(self, may_continue: Callable[[ChangePage], int | None] = lambda _page: 0) -> None:
+    def start(self, pause_after: Callable[[ChangePage], int | None] = lambda _page: 0) -> None:
         """Start a process. After each page it sleeps for ``may_continue(page)`` nanoseconds; None ends it."""
         self.stop()
         self._incarnations += 1
-        self.process = FollowerProcess(self, f"{self.name}.{self._incarnations}", may_continue)
+        self.process = FollowerProcess(self, f"{self.name}.{self._incarnations}", pause_after)
 
     def stop(self) -> None:
         """Kill the process."""
@@ -168,9 +168,9 @@ class Follower:
 class FollowerProcess(Program):
     """One process of a `Follower`. After an error it ends, and the next one resumes from the saved cursor."""
 
-    def __init__(self, follower: Follower, name: str, may_continue: Callable[[ChangePage], int | None]) -> None:
+    def __init__(self, follower: Follower, name: str, pause_after: Callable[[ChangePage], int | None]) -> None:
         super().__init__(follower.sim, name, timeout_ms=2000)
-        self._follower, self._may_continue, self._rng = follower, may_continue, self._world.random(f"client/{name}")
+        self._follower, self._pause_after, self._rng = follower, pause_after, self._world.random(f"client/{name}")
         self.consumer = Consumer(
             follower.prefix, follower.cursor, existing=True, follow=follower.follows, timeout=TIMEOUT_S
         )
@@ -179,7 +179,7 @@ class FollowerProcess(Program):
     def _follow(self) -> Script[Any]:
         while True:
             page = yield from self.calling(self.consumer.page)
-            pause_ns, count = self._may_continue(page), len(page.changes)
+            pause_ns, count = self._pause_after(page), len(page.changes)
             self._follower.apply(page, count if pause_ns is not None else self._rng.randint(0, count))
             if pause_ns is None:
                 return
@@ -194,7 +194,7 @@ class FollowerProcess(Program):
 
     def _restart(self) -> None:
         if self._follower.process is self:
-            self._follower.start(self._may_continue)
+            self._follower.start(self._pause_after)
 
 
 def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
@@ -215,7 +215,7 @@ def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
     return patch.object(FeedPolls, "_write_quorum", tracked)
 
 
-def _may_continue(sim: Simulation, rng: Random, _page: ChangePage) -> int | None:
+def _pause_after(sim: Simulation, rng: Random, _page: ChangePage) -> int | None:
     if sim.faulty and rng.random() < CRASHING:
         return None
     return rng.randrange(3 * SECOND if sim.faulty and rng.random() < PAUSING else 20 * MS)
@@ -228,7 +228,7 @@ def run(sim: Simulation) -> Phases:
     with _tracking(followers):
         yield
         for follower, delay_ns in zip(followers, (0, rng.randrange(5 * SECOND)), strict=True):
-            sim.world.after(delay_ns, follower.start, partial(_may_continue, sim, rng))
+            sim.world.after(delay_ns, follower.start, partial(_pause_after, sim, rng))
         yield
         yield
         for follower in followers:
