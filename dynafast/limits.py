@@ -21,9 +21,14 @@ PAGE_VERSIONS_MAX_COUNT = 16  # of one of these; a state with more is left to AP
 REPLICAS_MAX_COUNT = 8  # N; the seats of a partition are stored as a bit set
 COLLECTION_MAX = 128 * 1024  # a hash, set, sorted set or list, as it is encoded
 MEMBERS_MAX_COUNT = 1024  # of a collection
+HOME_CLAIM_MAX_MS = 2_000  # a new home waits so long for the other members to let go
+TIMEOUT_DEFAULT_MS = 5_000  # of a request without the option ``timeout``
 TIMEOUT_MAX_MS = 60_000
 TTL_MAX_MS = 100 * 365 * 24 * 3600 * 1000  # how long a value may last that ends at all
 WEIGHT_MAX = 10_000  # of a node, relative to the others
 WIRE_VERSION = 1
 MEMORY_DEFAULT_MIB = 512  # a node's memory budget
 MEMORY_MIN_MIB = 32  # half of this is the least that RocksDB gets
+
+assert STAMP_AGE_MAX_MS <= APPLY_AGE_MAX_MS, "An applied record must stay until all new writes rank above it."
+assert 2 * HOME_CLAIM_MAX_MS < TIMEOUT_DEFAULT_MS, "An update waits for a new home for only half of its timeout."

@@ -16,7 +16,7 @@ cdef enum:
     CHANGE_SIZE = 24
     KEPT_MIN = 8                    # changes that a state lists, however old they are
     KEPT_MAX = 64                   # changes that it lists while they are younger than KEPT_MS
-    KEPT_MS = 5000                  # a request's default timeout: for so long, its client or leader may retry it
+    KEPT_MS = 5000                  # for so long, a change's client or leader may retry it
 
 
 cdef class Register

@@ -14,6 +14,7 @@ May not: decide who votes, or read a clock.
 """
 
 from dynafast.errors import CorruptRecordError
+from dynafast.limits import TIMEOUT_DEFAULT_MS
 from dynafast.protocol import ATOMIC_PREFIX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -41,6 +42,8 @@ cdef enum:
     POSITION_SIZE = 8
 
 cdef bytes _PREFIX = ATOMIC_PREFIX
+
+assert KEPT_MS >= TIMEOUT_DEFAULT_MS, "The outcome of a change must be kept for as long as it is retried."
 
 __all__ = [
     "ACCEPTED",

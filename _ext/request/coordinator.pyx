@@ -20,7 +20,7 @@ randomness through a function that the caller gives, bytes through connections. 
 """
 
 from dynafast.errors import NotReachedError, RefusedError
-from dynafast.limits import ITEM_KEY_MAX
+from dynafast.limits import HOME_CLAIM_MAX_MS, ITEM_KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix, error_for
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -74,6 +74,8 @@ from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, OK, Connec
 cdef enum:
     PENDING_MAX = 32768             # requests in flight at one node; more are refused at once
     SATURATED_NS = 50_000_000
+
+assert HOME_CLAIM_MAX_MS < HANDOVER_MS, "An update must wait until the new home of its key may decide on it."
 
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef bytes _RESERVED = RESERVED_PREFIX

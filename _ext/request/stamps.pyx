@@ -10,7 +10,7 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock, ms_to_time
-from dynafast._ext.data.record cimport Record, Version, floor_of, rank_of, top_of
+from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Record, Version, floor_of, rank_of, top_of
 from dynafast._ext.probes cimport reached
 from dynafast._ext.request.rules cimport Attempt, would_be_a_sibling
 from dynafast._ext.request.write cimport WriteRequest
@@ -21,6 +21,9 @@ cdef enum:
     RESERVED_NS = 500_000_000       # how long updates are held back for an overwrite that does not return
 
 cdef uint64_t _AGE_MAX = ms_to_time(STAMP_AGE_MAX_MS)
+
+assert STAMP_AGE_MAX_MS <= RETRY_EXPIRING_MS, "An expired value must stay until all new writes rank above it."
+assert STAMP_AGE_MAX_MS <= RETRY_MS, "A tombstone must stay until all new writes rank above it."
 
 
 cdef uint64_t lag_of(Clock clock) noexcept:

@@ -6,7 +6,7 @@ is gone, and offers it again.
 
 from collections import deque
 
-from dynafast.limits import KEY_MAX
+from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
 
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
 
@@ -29,6 +29,8 @@ cdef enum:
     PAGE_OVERHEAD = 1024
     BALLOTS_MS = 1000               # how far above an epoch of the far future the ballots under it can be
     GRACE_MIN_MS = 2000
+
+assert RETRY_MS == TIMEOUT_MAX_MS, "GC, sessions and the gateway rely on no write taking effect later than this."
 
 cdef Py_ssize_t _OBJECT_KEY_MAX = POSITION_SIZE + KEY_MAX
 

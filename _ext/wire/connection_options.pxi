@@ -1,6 +1,6 @@
 # Part of connection.pyx: parses the options of GET and PUT (docs/reference/protocol.md, "Requests").
 
-from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS, TTL_MAX_MS
+from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS, TTL_MAX_MS
 
 from libc.string cimport memcmp, memset, strlen
 
@@ -9,6 +9,8 @@ from dynafast._ext.codec cimport MAP, TEXT, read_bool, read_expect, read_null, r
 cdef int _TIMEOUT_MAX_MS = TIMEOUT_MAX_MS
 cdef uint64_t _TTL_MAX_MS = TTL_MAX_MS
 cdef int _REPLICAS_MAX = REPLICAS_MAX_COUNT
+
+assert DEFAULT_TIMEOUT_MS == TIMEOUT_DEFAULT_MS, "The C constant must agree with limits.py."
 
 
 cdef inline bint _is(const uint8_t *text, uint64_t size, const char *name) noexcept:

@@ -22,9 +22,10 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from hashlib import blake2b
 
-from dynafast._ext.clock import to_ms
+from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
 from dynafast.errors import DynafastError, UnavailableError
+from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.sessions.ids import ID_SIZE, STAND_IN_SECRET_SIZE, is_id, original_id, stand_in_id
 from dynafast.sessions.records import Record, Records, Steps
 from dynafast.sessions.values import Marker, Save, same_change
@@ -35,6 +36,10 @@ STAND_INS_MAX_COUNT = 3  # a stored stand-in that names its `Save.original` can 
 SUCCESSORS_MAX_COUNT = 32  # that one logout ends
 LOGOUT = Marker(logout=True, replaced_ms=0)
 NOT_SAVED = "the session was not saved: another request has ended it, or changed its id"
+
+assert MARKER_MARGIN_MS > REPLACED_MS + TIMEOUT_MAX_MS + MAX_OFFSET_MS, (
+    "A marker must outlive a late request's save, even if that is delayed and its clock is ahead."
+)
 
 
 class SessionEndedError(DynafastError):

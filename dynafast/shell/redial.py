@@ -4,9 +4,12 @@ from collections import deque
 from collections.abc import Callable, Mapping
 
 from dynafast.backoff import Backoff
+from dynafast.core.membership.join_server import AWAY_NS
 
 REDIAL_NS = Backoff(50_000_000, 1_000_000_000)
 REASONS_MAX = 16  # remembered for each peer, whose seeds and addresses may fail in turn
+
+assert REDIAL_NS.longest < AWAY_NS, "A live member must be dialled before it is removed as a replaced one."
 
 
 class RedialPolicy:

@@ -5,12 +5,20 @@ records, or opens connections. So a few counters tell whether anything is going 
 """
 
 from dynafast.core.background.admission import TICK_NS as TICK_NS
-from dynafast.core.health.failure_detector import PING_NS, FailureDetector
+from dynafast.core.health.doubt import LEASE_NS
+from dynafast.core.health.failure_detector import PAUSE_NS, PING_NS, FailureDetector
+from dynafast.core.membership.member_changes import HEARD_NS
 from dynafast.core.node import Node
+from dynafast.shell.sync_interval import INTERVAL_NS
 
 IDLE_NS = 300_000_000  # the period of heartbeats on a busy node too: `PING_NS`, rounded up to the next look
-AWAKE_NS = 1_500_000_000  # after the last activity; longer than the sync interval of durability ``interval``
+AWAKE_NS = 1_500_000_000  # after the last activity
 IN_STEP_MAX = 25  # nodes; in larger clusters heartbeats are rarer than ticks, and should not come in bursts
+
+assert IDLE_NS < LEASE_NS, "A sleeping node must renew its leases in time."
+assert IDLE_NS < PAUSE_NS, "A node that takes its sleep for a pause does not count the silence of a dead peer."
+assert PING_NS <= IDLE_NS < HEARD_NS, "A member that responds to every heartbeat must not be removed as dead."
+assert AWAKE_NS > INTERVAL_NS, "A node must sync its last writes before it sleeps."
 
 
 class Sleep:

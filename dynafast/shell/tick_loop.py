@@ -3,11 +3,14 @@
 from collections.abc import Callable
 
 from dynafast.core.node import Node
+from dynafast.limits import TIMEOUT_DEFAULT_MS
 from dynafast.shell.redial import RedialPolicy
 from dynafast.shell.sync_interval import SyncInterval
 
 DRAIN_NS = 5_000_000_000  # requests in flight have this long to finish when the node stops
 LEAVE_NS = 500_000_000  # after that, clients and other nodes have this long to close their connections
+
+assert DRAIN_NS >= TIMEOUT_DEFAULT_MS * 1_000_000, "A request in flight must have time to get its response."
 
 
 class TickLoop:

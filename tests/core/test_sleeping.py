@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from dynafast.core.feed.log import FeedLimits
-from dynafast.core.health.failure_detector import PATIENCE_MIN_NS, PAUSE_NS
+from dynafast.core.health.failure_detector import PATIENCE_MIN_NS
 from dynafast.core.node import Node
 from dynafast.protocol import Op
 from dynafast.shell.sleeping import IDLE_NS, TICK_NS, Sleep
@@ -76,7 +76,6 @@ def test_a_silent_peer_is_suspected_as_soon_as_on_a_busy_node(phase_ms: int) -> 
     pause(cluster, silent)
     peer = other.node.cluster.peers[silent.node.cluster.own.id]
     assert time_until(cluster, lambda: peer.suspected) <= IDLE_NS + PATIENCE_MIN_NS + 130 * MS
-    assert IDLE_NS < PAUSE_NS
 
 
 def test_sleeping_nodes_fall_into_step() -> None:

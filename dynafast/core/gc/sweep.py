@@ -24,14 +24,19 @@ from dynafast.core.gc.atomic_expiry import AtomicExpiry
 from dynafast.core.gc.backlog import Backlog
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
+from dynafast.core.health.failure_detector import HOPELESS_NS, LOOK_NS, PING_NS
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import StoreError
 
-MARGIN_MS = 6_000  # longer than it takes to close a connection to a silent peer
+MARGIN_MS = 6_000  # how long a peer may take to hear this node's time
 REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
 CANDIDATE_NS = 100_000  # plus this for each of them, so that a mass deletion is not read again and again,
 REVIEW_MAX_NS = 600_000_000_000  # but no more than this
 WARNING_NS = 10_000_000_000  # between two warnings of lowered ranks
+
+assert MARGIN_MS * 1_000_000 > PING_NS + HOPELESS_NS + 2 * LOOK_NS, (
+    "Before a record is swept, every peer must have heard this node's time, or have closed its connection."
+)
 
 
 class Sweep(BackgroundTask):

@@ -23,7 +23,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.health.alarms import Alarms, told_sentences
 from dynafast.core.health.disk_space import space_from_wire, space_to_wire
-from dynafast.core.health.doubt import Doubt
+from dynafast.core.health.doubt import LEASE_NS, Doubt
 from dynafast.core.health.hint_reports import HintReports
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.timekeeper import Timekeeper
@@ -42,8 +42,12 @@ PATIENCE_MAX_NS = 3_000_000_000
 STALL_NS = 1_000_000_000  # a peer whose sync takes longer is suspected
 HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and opened again
 HELLO_NS = 3_000_000_000  # so is a connection on which the hello gets no response for this long
-PAUSE_NS = 350_000_000  # longer than an idle node sleeps: if this node had no tick for so long, it was away itself
-RESPONSE_MS = 10_000  # longer than `HOPELESS_NS`
+PAUSE_NS = 350_000_000  # if this node had no tick for so long, it was paused itself
+RESPONSE_MS = 10_000  # for a heartbeat
+
+assert LEASE_NS < PATIENCE_MIN_NS, "A frozen node must lose its leases before its peers write without it."
+assert PAUSE_NS < PATIENCE_MIN_NS, "A node must not blame its peers for a pause of its own."
+assert RESPONSE_MS * 1_000_000 > HOPELESS_NS, "A heartbeat must keep waiting until its silent connection is closed."
 
 MUTE = "it accepts connections, but does not respond"
 

@@ -12,7 +12,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.entries import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.switch import FormatSwitch
-from dynafast.core.membership.gossip import Gossip
+from dynafast.core.membership.gossip import PERIOD_NS, Gossip
 from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.errors import PeerProtocolError, RefusedError, RequestError
 from dynafast.protocol import Op, is_label
@@ -24,6 +24,8 @@ LOOK_NS = 1_000_000_000
 # connected to it, or know that the successor has gone.
 AWAY_NS = 3_000_000_000
 RESERVE_NS = 10_000_000_000  # how long a name is kept for a node that was admitted with it, and not heard of yet
+
+assert AWAY_NS > PERIOD_NS, "Gossip must have time to tell that the successor has gone."
 
 _FIXED = ("partitions", "replicas", "r", "w", "hash")
 

@@ -18,6 +18,7 @@ from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError, PeerProtocolError
+from dynafast.limits import TIMEOUT_DEFAULT_MS
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
 
@@ -25,6 +26,8 @@ LOOK_NS = 100_000_000
 TELL_MS = 2_000
 DRAIN_NS = 5_000_000_000  # requests in flight have this long to finish; the outcome of those that do not is unknown
 QUIET_NS = 500_000_000  # the node ends only if it has had no seat and no hint for this long
+
+assert DRAIN_NS >= TIMEOUT_DEFAULT_MS * 1_000_000, "A request in flight must have time to get its response."
 
 
 class Leave(BackgroundTask):

@@ -54,6 +54,8 @@ PERMIT_NS = 10_000_000_000  # after this a permit lapses
 HEARD_NS = 3_000_000_000  # a peer that has responded within this time counts as alive
 LISTED_MAX = 100  # partitions that a refusal lists
 
+assert PERMIT_NS > PERMIT_MS * 1_000_000, "The first permit must last until the last one has come."
+
 Done = Callable[[RequestError | None], None]
 
 

@@ -10,9 +10,14 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.membership.leave import Leave
 from dynafast.core.redis.channels import Channels
-from dynafast.core.redis.draining import Draining
+from dynafast.core.redis.draining import LINGER_NS, SERVE_NS, Draining
+from dynafast.limits import TIMEOUT_DEFAULT_MS
 
-LIMIT_NS = 9_000_000_000  # enough for the last command on a key to time out. A worker has 20 s for its whole stop
+LIMIT_NS = 9_000_000_000  # in all; a worker has 20 s for its whole stop
+
+assert LIMIT_NS > SERVE_NS + TIMEOUT_DEFAULT_MS * 1_000_000 + LINGER_NS, (
+    "The last command on a key must get its reply before its connection is closed."
+)
 
 
 class RedisShutdown(BackgroundTask):

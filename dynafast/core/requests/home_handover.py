@@ -27,9 +27,12 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.doubt import LEASE_NS
 from dynafast.core.health.hint_reports import HintReports
 from dynafast.errors import BadRequestError, DynafastError
+from dynafast.limits import HOME_CLAIM_MAX_MS
 from dynafast.protocol import Op, is_uint
 
-PATIENCE_NS = 2_000_000_000  # also how long the writes of the previous home may take to arrive
+PATIENCE_NS = HOME_CLAIM_MAX_MS * 1_000_000  # also how long the writes of the previous home may take to arrive
+
+assert PATIENCE_NS > LEASE_NS, "A frozen home must lose its lease before a claim is granted without its response."
 
 
 class Tenure(IntEnum):

@@ -10,11 +10,18 @@ from dynafast._ext.request.slices import Span
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.errors import AccessDeniedError, BadRequestError, TooLargeError
-from dynafast.limits import ITEM_KEY_MAX, KEY_MAX, RANGE_MAX, RANGE_MAX_COUNT, REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
+from dynafast.limits import (
+    ITEM_KEY_MAX,
+    KEY_MAX,
+    RANGE_MAX,
+    RANGE_MAX_COUNT,
+    REPLICAS_MAX_COUNT,
+    TIMEOUT_DEFAULT_MS,
+    TIMEOUT_MAX_MS,
+)
 from dynafast.protocol import ATOMIC_PREFIX, Op
 
 PAGE_SIZE = 1024 * 1024  # without the option ``bytes``
-TIMEOUT_MS = 5000  # without the option ``timeout``
 _FLAGS = frozenset({"atomic", "reverse", "majority"})
 _STRINGS = frozenset({"start", "stop", "prefix", "cursor"})
 _NUMBERS = {
@@ -59,7 +66,7 @@ class Ranges(RequestHandler):
         elif options.get("majority"):
             need = max(need, majority(facts.replicas))
         self.cluster.clock.observe(options.get("time", 0))
-        span, timeout_ms = self._span(stored, options), options.get("timeout", TIMEOUT_MS)
+        span, timeout_ms = self._span(stored, options), options.get("timeout", TIMEOUT_DEFAULT_MS)
         self.runner.requests.read_range(connection, id, span, need, timeout_ms, [op.value, key, options])
 
     def _span(self, stored: bytes, options: dict[str, Any]) -> Span:

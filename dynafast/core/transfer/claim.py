@@ -29,8 +29,10 @@ from dynafast.storage.interface import Batch
 
 CLAIMS_MAX = 256  # in one message
 STALE_NS = 20_000_000_000  # a consent lapses when the claimant has not asked for it again for this long
-CONSENT_NS = STALE_NS // 2  # a claimant takes the seat within this time after it asked, so before a consent can lapse
+CONSENT_NS = STALE_NS // 2  # a claimant takes the seat within this time after it asked
 LOOK_NS = 1_000_000_000
+
+assert CONSENT_NS < STALE_NS, "A seat must be taken before a rival can get the same consents."
 
 
 class WaitError(DynafastError):

@@ -27,6 +27,7 @@ from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.catalog import Record
 from dynafast.dynamodb.tables.integrity import Malformed
 from dynafast.dynamodb.tables.schema import Index, Space, Table
+from dynafast.limits import TIMEOUT_MAX_MS
 
 LEASE = Address(layout.JANITOR_KEY, b"lease")
 SWEEP = Address(layout.JANITOR_KEY, b"sweep")  # a bookmark, or `SWEPT` until the next sweep is due
@@ -37,6 +38,8 @@ SWEEPS_S = 600.0  # pause between two sweeps
 SWEEP_REST = 19  # a sweep rests so many times as long as it has worked
 STRAGGLERS_S = 60.0  # deleted tables are purged again after so long, for writes that were delayed
 PURGE_TURN_S = 2.0  # after so long, the further deleted tables of one name wait for those of other names
+
+assert STRAGGLERS_S * 1000 >= TIMEOUT_MAX_MS, "The second purge must follow a write that waits at a paused node."
 
 log = structlog.get_logger()
 

@@ -24,6 +24,8 @@ _BODY = _HEAD.size
 _PLAIN = b"[0,null,{}"  # the epoch, expiry and marks of most items, which spares them the JSON library
 _OUTBOX = b"\n"  # ends the JSON after the item, which has no line break
 
+assert GRACE_S >= receipts.REMEMBERED_S, "An item must not expire while its retry records are needed."
+
 
 @dataclass(slots=True)
 class State:

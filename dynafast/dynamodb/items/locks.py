@@ -23,6 +23,8 @@ OVERDUE_TRIPS = 16  # and for so many round trips: more than it needs even if al
 LOCKED_MAX_COUNT = 100  # the items of one transaction
 TOKEN_S = 600.0  # how long a ClientRequestToken is remembered
 
+assert TOKEN_S >= receipts.REMEMBERED_S, "The register is the retry record of a committed transaction."
+
 
 @dataclass(slots=True)
 class Register:

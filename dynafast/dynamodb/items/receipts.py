@@ -27,6 +27,7 @@ from dynafast.dynamodb.data.keys import digest
 from dynafast.dynamodb.errors import ApiError, InternalServerError, Throttling
 from dynafast.dynamodb.items import times
 from dynafast.dynamodb.steps import Context
+from dynafast.limits import TIMEOUT_MAX_MS
 
 KEPT_MAX_COUNT = 64  # with their responses
 KEPT_S = 300
@@ -36,6 +37,8 @@ GROUPS_MAX_COUNT = 8
 RESPONSE_MAX = 200  # bytes of JSON
 ERROR_MAX = 400
 NONE = b"[]"
+
+assert REMEMBERED_S * 1000 >= TIMEOUT_MAX_MS, "A retry record must outlast a write that waits at a paused node."
 
 _GROUP = "*"
 _NAME_LENGTH = 12

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dynafast.dynamodb.errors import Throttling
 from dynafast.dynamodb.steps import Context
 
-AGE_MAX_S = 30.0  # of a request that writes. Its receipts last twice as long
+AGE_MAX_S = 30.0  # of a request that writes
 SKEW_S = 0.05  # between the cluster's time as two gateways know it. More causes needless retries
 FUTURE_S = 2.0  # a stored time that is further ahead comes from a wrong clock
 

@@ -22,10 +22,15 @@ from dynafast.dynamodb.streams.batches import Batch
 from dynafast.dynamodb.streams.records import StreamRecord
 from dynafast.dynamodb.tables.integrity import MALFORMED
 from dynafast.dynamodb.tables.schema import Space, Stream
+from dynafast.limits import TIMEOUT_MAX_MS
 
 READ_MAX_COUNT = 128  # items of one round
 READ_SIZE = 4 * 1024 * 1024  # and their size when they were last seen
 TRUSTED_S = 600.0  # how long a number is taken for the last one. After a day, its successor may have come and gone
+
+assert TRUSTED_S + TIMEOUT_MAX_MS / 1000 < batches.KEPT_S, (
+    "A publisher must not take the number of an expired batch for one that was never used."
+)
 
 Seen = dict[Address, tuple[State, int]]  # states with their versions
 
