@@ -251,7 +251,7 @@ def test_a_sweep_continues_past_a_corrupt_record() -> None:
     replica = started(disk)
     for number in range(4):
         replica.merge(key(number), value(end=NOW + 10 * SECOND))
-    disk.damage(key(0))
+    disk.corrupt_record(key(0))
     disk.put(key(1), b"")
     disk.reopen()
     replica = started(disk)  # or the sweep would find the records in the cache
@@ -268,7 +268,7 @@ def test_the_scrub_finds_bit_rot_a_wrong_leaf_and_what_the_index_lacks_beside_wr
     batch = Batch()
     batch.delete_range(Family.META, b"index/", b"index0")
     disk.write(batch)
-    disk.damage(key(5))
+    disk.corrupt_record(key(5))
     disk.remove(key(6))
     counter = 1
     for partition in range(PARTITIONS):

@@ -63,8 +63,8 @@ def test_stream_equals_merges(theirs: dict, ours: dict, limit: int) -> None:
 
 def test_corrupt_records_are_neither_sent_nor_replaced() -> None:
     (donor_disk, donor), (disk, receiver) = node(dict.fromkeys((1, 2, 3), (1, 1, False))), node({2: (1, 2, False)})
-    donor_disk.damage(key(1))
-    disk.damage(key(2))
+    donor_disk.corrupt_record(key(1))
+    disk.corrupt_record(key(2))
     reader = read(donor)
     merger = merge(receiver, reader.take())
     assert (reader.corrupt, donor.corrupt_keys) == ([key(1)], {key(1)})

@@ -56,7 +56,7 @@ def test_sums_are_right_at_every_step_and_borders_in_the_end(seed: int) -> None:
         elif dice < 0.96:
             disk.reopen()
             replica = started(disk, 4)
-        elif dice < 0.98 and disk.damage(key):
+        elif dice < 0.98 and disk.corrupt_record(key):
             replica.restore(key, value(counter=counter))
         elif dice > 0.998:
             replica.trees.rebuild(0)
@@ -103,7 +103,7 @@ def test_a_corrupt_record_costs_the_reading_of_its_piece() -> None:
     disk = Disk()
     replica = filled(disk)
     root, read = replica.trees.root(0), replica.records_read
-    disk.damage(item(5000))
+    disk.corrupt_record(item(5000))
     replica.restore(item(5000), value())
     assert replica.trees.root(0) == root
     assert replica.records_read - read < COUNT // 5
@@ -115,7 +115,7 @@ def test_a_corrupt_record_in_a_large_leaf_without_pieces_has_the_tree_built_in_s
     for number in range(COUNT):
         replica.merge(item(number), value())
     root = replica.trees.root(0)
-    disk.damage(item(5000))
+    disk.corrupt_record(item(5000))
     replica.restore(item(5000), value())
     assert replica.records_read < COUNT // 2
     assert replica.trees.root(0) is None

@@ -7,19 +7,19 @@ from dynafast.testing import COMMAND, Cluster
 from tests.cluster.load import eventually
 from tests.upgrade import releases
 
-# Starts a node of either release whose tombstones need not rest for a minute.
+# Starts a node whose tombstones need not rest for a minute. It takes the package of that release's sweep.
 IMPATIENT = (
     "import runpy, dynafast.net.server as server; server.TIMEOUT_MAX_MS = 0;"
-    "import dynafast.core.gc.sweep as sweep; sweep.MARGIN_MS = 0;"
+    "import dynafast.core.{}.sweep as sweep; sweep.MARGIN_MS = 0;"
     "runpy.run_module('dynafast', run_name='__main__')"
 )
 
 
 def test_garbage_goes_halfway_through_a_rolling_upgrade(tmp_path):
     variables = [f"{name}={value}" for name, value in releases.environment(releases.build("cb20809b")).items()]
-    new = (COMMAND[0], "-P", "-c", IMPATIENT, "serve")
+    old, new = ((COMMAND[0], "-P", "-c", IMPATIENT.format(package), "serve") for package in ("repair", "gc"))
     cluster = Cluster(3, folder=tmp_path)
-    cluster.command = ("env", *variables, *new)
+    cluster.command = ("env", *variables, *old)
     with cluster, cluster.client(timeout=20) as client:
         upgraded = cluster.nodes[0]
         upgraded.stop()
