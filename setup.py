@@ -1,4 +1,4 @@
-"""Build of the compiled modules: every ``_ext/ROOM/NAME.pyx`` becomes ``dynafast._ext.ROOM.NAME``.
+"""Build of the compiled modules: every ``_ext/PACKAGE/NAME.pyx`` becomes ``dynafast._ext.PACKAGE.NAME``.
 
 ``dynafast/_ext`` is a link to ``_ext``: the compiler finds a module's header beside its source only if it is given the
 source by the path through the package. The load generator's codecs for other stores, ``bench/_ext``, are built only in
@@ -11,20 +11,29 @@ Switches, read from the environment at build time:
 * ``DYNAFAST_ANNOTATE=1``: writes ``_ext/NAME.html``, which shows where C calls into Python.
 * ``DYNAFAST_BENCH=0``: leaves ``bench/_ext`` out, as ``make demo`` and ``make test`` do.
 * ``DYNAFAST_PREBUILT=1``: leaves the compiled modules out: ``make build`` compiles them meanwhile, with ``build_ext``.
+* ``DYNAFAST_CACHE=DIR``: keeps compiled modules there instead of in ``build/modules``, so that checkouts share them.
+  A module is compiled again only if its sources, its flags or the compilers differ.
 
 Checks are switched off here alone: a header or a decorator in a ``.pyx`` would override the debug build.
 """
 
+import filecmp
 import gc
-import itertools
+import hashlib
 import os
 import runpy
+import shutil
+import subprocess
 import sys
+import threading
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
 runpy.run_path("dynafast/_python.py", run_name="__main__")  # an unsupported Python may have no Cython
 
-from Cython.Build import cythonize  # noqa: E402
+from Cython import __version__ as cython_version  # noqa: E402
+from Cython.Build.Dependencies import create_dependency_tree, cythonize  # noqa: E402
 from setuptools import Extension, setup  # noqa: E402
 from setuptools.command.build_ext import build_ext  # noqa: E402
 
@@ -35,12 +44,20 @@ IN_PLACE = bool({"--inplace", "editable_wheel"} & set(sys.argv))  # a checkout, 
 PREBUILT = os.environ.get("DYNAFAST_PREBUILT") == "1"
 BENCH = IN_PLACE and not DEBUG and sys.platform == "linux" and os.environ.get("DYNAFAST_BENCH") != "0"
 SANITIZERS = ["-fsanitize=address,undefined"] if SANITIZE else []
+ANNOTATE = os.environ.get("DYNAFAST_ANNOTATE") == "1"
+CACHE = Path(os.environ.get("DYNAFAST_CACHE") or "build/modules")
+CACHE_MAX_COUNT = 1000  # about 150 MB. The modules that were used longest ago go first
+SHARED = (
+    "dynafast._ext.shared"  # Cython generates it, with the helper functions that each module would otherwise repeat
+)
+MODULE_WORK = 8000  # an empty module takes as long to compile as so many bytes of source
+LOG_EVERY_S = 30
 
 # Modules by optimisation level, from the profile of `python -m bench instructions`. All others get -O1, which compiles
 # in little more than half the time of -O2; -Og saves another third.
 LEVELS = {
     "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
-    "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "values"}  # loops over bytes
+    "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "shared", "values"}  # loops over bytes
     | {"homes", "put", "replication", "routing"}  # the coordinator's side of a write
     | {"counting", "get", "records", "table"}  # and of a read
     | {"coordinator", "reactor", "view"},  # every request passes through these
@@ -58,7 +75,6 @@ DIRECTIVES = {
     "language_level": 3,
     "boundscheck": True,
     "initializedcheck": True,
-    "nonecheck": True,
     "allow_none_for_extension_args": False,  # Python may pass None for a typed parameter only if that says so
     "wraparound": False,
     "overflowcheck": False,
@@ -88,11 +104,10 @@ WITHOUT_NONECHECK = {
 }
 
 
-def skipped_checks(extension: Extension) -> tuple[str, ...]:
-    """Return the directives that are off for a module."""
-    if DEBUG:
-        return ()
-    return ("nonecheck",) if extension.name.removeprefix("dynafast._ext.") in WITHOUT_NONECHECK else ()
+def directives_of(extension: Extension) -> dict[str, object]:
+    """Return Cython's directives for a module."""
+    is_hot = extension.name.removeprefix("dynafast._ext.") in WITHOUT_NONECHECK
+    return DIRECTIVES | {"nonecheck": DEBUG or not is_hot}
 
 
 def compile_args(source: Path) -> list[str]:
@@ -109,28 +124,108 @@ def compile_args(source: Path) -> list[str]:
     return [level, "-g0", "-fvisibility=hidden", *(LINUX_FLAGS if sys.platform == "linux" else [])]
 
 
-class ParallelBuild(build_ext):
-    """Compiles several modules at once: the set-up time of a checkout is mostly this."""
-
-    def finalize_options(self) -> None:
-        """Use every core unless the caller chose."""
-        super().finalize_options()
-        if self.parallel is None:
-            self.parallel = JOBS
-        self._finished = itertools.count(1)
-
-    def build_extension(self, ext: Extension) -> None:
-        """Compile a module unless it is up to date, and report progress even with ``--quiet``."""
-        target = Path(self.get_ext_fullpath(ext.name))
-        before = target.stat().st_mtime_ns if target.exists() else None
-        super().build_extension(ext)
-        number = next(self._finished)
-        if target.stat().st_mtime_ns != before:
-            sys.stdout.write(f"[{number:2}/{len(self.extensions)}] Compiled {ext.name}\n")
+def inputs_of(extension: Extension) -> list[Path]:
+    """Return a module's source, with the headers that it cimports and the files that it includes."""
+    if extension.name == SHARED:
+        return []
+    return sorted(map(Path, create_dependency_tree(quiet=True).all_dependencies(extension.sources[0])))
 
 
-# The largest first: it takes longest, and the others fit beside it.
-sources = sorted(Path("dynafast/_ext").rglob("*.pyx"), key=lambda path: (-path.stat().st_size, path))
+class Progress:
+    """One line that tells how long the build will still take. In a log file it is repeated every `LOG_EVERY_S`."""
+
+    def __init__(self, work: dict[str, int]) -> None:
+        self._left, self._count, self._total = dict(work), len(work), sum(work.values())
+        self._began = self._logged = time.monotonic()
+        self._lock = threading.Lock()
+
+    def finish(self, name: str) -> None:
+        """Count a module as compiled."""
+        with self._lock:
+            del self._left[name]
+            now, left = time.monotonic(), sum(self._left.values())
+            if left:
+                left_s = (now - self._began) * left / (self._total - left)
+                estimate = f", about {left_s:.0f} s left" if left < 0.9 * self._total else ""
+                line = f"Compiled {self._count - len(self._left)} of {self._count} modules{estimate}"
+            else:
+                line = f"Compiled {self._count} of {self._count} modules in {now - self._began:.0f} s"
+            if sys.stdout.isatty():
+                sys.stdout.write(f"\r{line}\x1b[K" + ("" if left else "\n"))
+            elif not left or now - self._logged >= LOG_EVERY_S:
+                self._logged = now
+                sys.stdout.write(line + "\n")
+            sys.stdout.flush()
+
+
+class CachedBuild(build_ext):
+    """Compiles the modules that `CACHE` lacks, on every core. The set-up time of a checkout is mostly this."""
+
+    def build_extensions(self) -> None:
+        """Bring every module up to date."""
+        CACHE.mkdir(parents=True, exist_ok=True)
+        compiler = subprocess.run([self.compiler.compiler_so[0], "--version"], capture_output=True, check=False)  # noqa: S603
+        tools = [compiler.stdout, self.compiler.compiler_so, self.compiler.linker_so, cython_version, sys.version]
+        kept = {extension.name: CACHE / self._fingerprint(extension, tools) for extension in self.extensions}
+        missing = [extension for extension in self.extensions if ANNOTATE or not kept[extension.name].exists()]
+        if missing:
+            self._compile_all(missing, kept)
+        for name, module in kept.items():
+            module.touch()
+            target = Path(self.get_ext_fullpath(name))
+            if not (target.exists() and filecmp.cmp(module, target, shallow=False)):
+                copy_atomically(module, target)
+        for unused in sorted(CACHE.glob("*.so"), key=os.path.getmtime)[:-CACHE_MAX_COUNT]:
+            unused.unlink(missing_ok=True)
+
+    def _fingerprint(self, extension: Extension, tools: list[object]) -> str:
+        """Return a file name that changes with everything that a compiled module is made of."""
+        flags = [extension.extra_compile_args, extension.extra_link_args, extension.libraries, directives_of(extension)]
+        sources = [(path.name, path.read_bytes()) for path in inputs_of(extension)]
+        made_of = repr([self.get_ext_filename(extension.name), tools, flags, sources])
+        return f"{extension.name}-{hashlib.sha256(made_of.encode()).hexdigest()[:32]}.so"
+
+    def _compile_all(self, extensions: list[Extension], kept: dict[str, Path]) -> None:
+        work = {extension.name: work_of(extension) for extension in extensions}
+        progress = Progress(work)
+        self.force = True  # the fingerprint has decided, not the times of files
+
+        def compile_one(extension: Extension) -> None:
+            options = {"include_path": ["."], "annotate": ANNOTATE, "shared_utility_qualified_name": SHARED}
+            directives = directives_of(extension)
+            (translated,) = translators.submit(
+                cythonize, [extension], force=True, quiet=True, compiler_directives=directives, **options
+            ).result()
+            extension.sources = translated.sources
+            self.build_extension(extension)
+            copy_atomically(Path(self.get_ext_fullpath(extension.name)), kept[extension.name])
+            progress.finish(extension.name)
+
+        # Cython would spend a quarter of its time collecting syntax trees that it still needs.
+        with ProcessPoolExecutor(JOBS, initializer=gc.set_threshold, initargs=(200_000, 100)) as translators:
+            translators.submit(int).result()  # forks the processes before there are threads
+            with ThreadPoolExecutor(JOBS) as threads:
+                # The largest first: it takes longest, and the others fit beside it.
+                list(threads.map(compile_one, sorted(extensions, key=lambda extension: -work[extension.name])))
+
+
+def work_of(extension: Extension) -> int:
+    """Estimate how long a module takes to compile, as a number of bytes of source."""
+    return MODULE_WORK + sum(
+        path.stat().st_size // (8 if path.suffix == ".pxd" else 1) for path in inputs_of(extension)
+    )
+
+
+def copy_atomically(source: Path, target: Path) -> None:
+    """Copy a file so that neither a running process nor another build sees a part of it."""
+    target.parent.mkdir(parents=True, exist_ok=True)
+    temporary = target.with_suffix(f".{os.getpid()}")
+    shutil.copy(source, temporary)
+    temporary.replace(target)
+
+
+sources = sorted(Path("dynafast/_ext").rglob("*.pyx"))
+sources.append(Path(*SHARED.split(".")).with_suffix(".c"))
 if BENCH:
     sources += sorted(Path("bench/_ext").glob("*.pyx"))
 extensions = [
@@ -145,26 +240,5 @@ extensions = [
     if not PREBUILT and (sys.platform == "linux" or not any(map(path.match, LINUX_ONLY)))
 ]
 
-gc.set_threshold(200_000, 100)  # Cython spends a quarter of its time collecting syntax trees that it still needs
-
 if __name__ == "__main__":  # Cython's worker processes import this file on macOS, and from Python 3.14 on
-    sys.stdout.reconfigure(line_buffering=True)  # progress must also reach a pipe or a log file at once
-
-    for source in sources:  # Cython does not notice changed directives
-        generated = source.with_suffix(".c")
-        if not PREBUILT and generated.exists() and generated.stat().st_mtime < Path(__file__).stat().st_mtime:
-            generated.unlink()
-
-    # Cython follows cimports and includes, so a changed header rebuilds exactly the modules that depend on it.
-    modules = []
-    for skipped in sorted(set(map(skipped_checks, extensions))):
-        modules += cythonize(
-            [extension for extension in extensions if skipped_checks(extension) == skipped],
-            include_path=["."],
-            nthreads=JOBS,
-            annotate=os.environ.get("DYNAFAST_ANNOTATE") == "1",
-            compiler_directives=DIRECTIVES | dict.fromkeys(skipped, False),
-        )
-    order = [extension.name for extension in extensions]
-    modules.sort(key=lambda module: order.index(module.name))
-    setup(ext_modules=modules, cmdclass={"build_ext": ParallelBuild})
+    setup(ext_modules=extensions, cmdclass={"build_ext": CachedBuild})

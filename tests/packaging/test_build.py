@@ -46,13 +46,13 @@ def make_project(directory: Path, sources: dict[str, str]) -> None:
 
 
 def python(directory: Path, *words: str, debug: bool = True) -> str:
-    environment = os.environ | {"DYNAFAST_DEBUG": str(int(debug))}
+    environment = os.environ | {"DYNAFAST_DEBUG": str(int(debug)), "DYNAFAST_CACHE": ""}
     return subprocess.check_output([sys.executable, *words], cwd=directory, env=environment, text=True)
 
 
 def build(directory: Path, *, debug: bool = True) -> set[str]:
-    output = python(directory, "setup.py", "--quiet", "build_ext", "--inplace", debug=debug)
-    return set(re.findall(r"Compiled dynafast._ext.(\w+)", output))
+    output = python(directory, "setup.py", "build_ext", "--inplace", debug=debug)
+    return set(re.findall(r"building 'dynafast._ext.(\w+)' extension", output)) - {"shared"}
 
 
 @pytest.mark.packaging
@@ -62,6 +62,19 @@ def test_a_changed_header_rebuilds_only_the_modules_that_reach_it(tmp_path: Path
     (tmp_path / "_ext/base.pxd").write_text(SOURCES["base.pxd"].replace("1", "2"))
     assert build(tmp_path) == {"user"}
     assert python(tmp_path, "-c", "from dynafast._ext.user import number; print(number)") == "2\n"
+
+
+@pytest.mark.packaging
+def test_a_module_is_compiled_once_for_the_same_sources_and_flags(tmp_path: Path) -> None:
+    make_project(tmp_path, {"one.pyx": "number = 1\n"})
+    source = tmp_path / "_ext/one.pyx"
+    assert build(tmp_path) == {"one"}
+    source.write_text("number = 2\n")
+    assert build(tmp_path) == {"one"}
+    source.write_text("number = 1\n")
+    assert build(tmp_path) == set()
+    assert python(tmp_path, "-c", "from dynafast._ext.one import number; print(number)") == "1\n"
+    assert build(tmp_path, debug=False) == {"one"}
 
 
 @pytest.mark.packaging
@@ -75,7 +88,7 @@ def test_a_new_module_is_checked_in_the_release_build(tmp_path: Path) -> None:
 @pytest.mark.parametrize("debug", [False, True])
 def test_a_hot_module_has_none_checks_only_in_the_debug_build(tmp_path: Path, *, debug: bool) -> None:
     make_project(tmp_path, {"clock.pyx": CARELESS})
-    python(tmp_path, "setup.py", "--version", debug=debug)  # generates the C file
+    build(tmp_path, debug=debug)
     assert bool(re.search("NoneType.*has no attribute.*number", (tmp_path / "_ext/clock.c").read_text())) == debug
 
 

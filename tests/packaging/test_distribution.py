@@ -37,7 +37,7 @@ extras |= {name for name in names if name.startswith("dynafast.copies.") and ".t
 extras |= {"dynafast.copies.backups.bucket", "dynafast.testing.fixtures"}  # need botocore and pytest
 extras |= {"dynafast.copies.backups.s3_client"}  # needs botocore
 extras |= {f"dynafast.sessions.{name}" for name in ("django", "flask", "starlette")}
-extras |= {f"dynafast.web.{name}" for name in "access answers app changes keys metrics search view".split()}
+extras |= {f"dynafast.web.{name}" for name in "access app feed keys metrics responses search view".split()}
 extras |= {"dynafast.tracing"}  # needs OpenTelemetry
 # These need the extra `dynamodb`.
 packages = ("dynafast._ext.dynamodb.", "dynafast.dynamodb.", "dynafast.http.", "dynafast.sim.dynamodb")
@@ -71,7 +71,7 @@ def unpacked_sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build the sdist and return the folder it unpacks to."""
     folder = tmp_path_factory.mktemp("sdist")
     checkout = folder / "checkout"  # a copy: building must not depend on, or disturb, what lies around here
-    # The C files go along, so that making the sdist need not write them anew. None may end up in it.
+    # The C files go along, since none of them may end up in the sdist.
     ignored = shutil.ignore_patterns(".*", "build", "dist", "*.egg-info", "*.so", "__pycache__")
     shutil.copytree(ROOT, checkout, ignore=ignored)
     name = _call(sys.executable, "-c", HOOK, "build_sdist", folder, cwd=checkout).split()[-1]
@@ -85,7 +85,7 @@ def wheel(unpacked_sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Pat
     """Build the wheel from the sdist and return its path."""
     folder = tmp_path_factory.mktemp("wheel")
     printed = _call(sys.executable, "-c", HOOK, "build_wheel", folder, cwd=unpacked_sdist)
-    assert re.search(r"^\[(\d+)/\1\] Compiled ", printed, re.M)
+    assert re.search(r"^Compiled (\d+) of \1 modules in ", printed, re.M)
     return folder / printed.split()[-1]
 
 
@@ -125,6 +125,7 @@ def test_wheel_holds_compiled_modules_stubs_and_type_marker(wheel: Path) -> None
     with zipfile.ZipFile(wheel) as archive:
         names = set(archive.namelist())
     compiled = {name.split(".")[0] for name in names if name.endswith(".so")}
+    compiled.remove("dynafast/_ext/shared")  # Cython generates it
     assert compiled == {f"dynafast/{path.relative_to(ROOT).with_suffix('')}" for path in (ROOT / "_ext").rglob("*.pyx")}
     assert "dynafast/py.typed" in names
     internal = {name for name in compiled if re.search("/request/(?!coordinator|view)", name)}  # have no Python callers
