@@ -3,12 +3,15 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check install
+PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check install --no-compile
 
 # What the compiled modules are made of. Their C files are made on the way.
 SOURCES := $(wildcard _ext/*.p[xy][dix] _ext/*/*.p[xy][dix] _ext/*/*/*.p[xy][dix])
 BENCH_SOURCES := $(wildcard bench/_ext/*.p[xy][dix])
 SANITIZED := build/sanitize
+
+# Many container images set this. Then each process that a test starts would compile every package again.
+unexport PYTHONDONTWRITEBYTECODE
 
 # Keeps what it compiles under build/, and so compiles only what has changed.
 COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
@@ -23,17 +26,18 @@ REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
 # Everything for development. `make demo` and `make test` install and compile only what they need.
 build: $(VENV)/test $(VENV)/bench $(VENV)/built-bench
 
-# Compiling and fetching packages run side by side.
+# Compiling and fetching packages run side by side. Those of the tests come along, unless only the demo is asked for.
+WITH_TESTS := $(filter-out demo site client,$(or $(MAKECMDGOALS),build))
 $(VENV)/installed: pyproject.toml setup.py
 	@$(PYTHON) dynafast/_python.py
-	@echo 'Installing packages into $(VENV) and compiling; the first time, this takes a minute or two.'
+	@echo 'Installing packages into $(VENV), and compiling.'
 	@$(BIN)/python -m pip --version > /dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV)
 	@$(call REQUIREMENTS,["build-system"]["requires"]) > $(VENV)/build-requires.txt
 	@$(PIP) --requirement $(VENV)/build-requires.txt
 	@DYNAFAST_BENCH=0 $(COMPILE) & compiling=$$!; \
-	    DYNAFAST_PREBUILT=1 $(PIP) --no-build-isolation --editable '.[web]'; \
+	    DYNAFAST_PREBUILT=1 $(PIP) --no-build-isolation --editable '.[$(if $(WITH_TESTS),test,web)]'; \
 	    installed=$$?; wait $$compiling && exit $$installed
-	@touch $@ $(VENV)/built
+	@touch $@ $(VENV)/built $(if $(WITH_TESTS),$(VENV)/test)
 
 $(VENV)/built: $(VENV)/installed $(SOURCES)
 	@if test ! -e $@ || test -n "$$(find $(SOURCES) -newer $@)"; then DYNAFAST_BENCH=0 $(COMPILE); fi
@@ -54,7 +58,8 @@ demo: $(VENV)/built
 
 # A file's tests stay together, since they may share a cluster. Many tests wait for real nodes, so it takes three
 # workers to keep two cores busy.
-PYTEST := $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder --quiet
+PYTEST := $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder --quiet \
+    --override-ini console_output_style=classic
 
 # tests/suites.py says which tests are quick.
 test: $(VENV)/built $(VENV)/test

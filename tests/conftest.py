@@ -7,6 +7,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import suites
+from tests.progress import Progress
 
 # No limits on wall-clock time: a shared machine can pause at any moment.
 settings.register_profile("suite", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
@@ -28,6 +29,11 @@ def pytest_collection_finish():
 
 def pytest_addoption(parser):
     parser.addoption("--suite", choices=["quick", "slow"], help="only the tests of `make test`, or only the others")
+
+
+def pytest_configure(config):
+    if config.option.suite and config.option.verbose < 0 and getattr(config.option, "numprocesses", None):
+        config.pluginmanager.register(Progress(config))
 
 
 def pytest_ignore_collect(collection_path, config):
