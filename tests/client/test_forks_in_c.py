@@ -1,7 +1,6 @@
 """A connection belongs to the process that opened it, even if the fork runs none of Python's hooks."""
 
 import os
-import shutil
 import subprocess
 import sys
 
@@ -11,6 +10,7 @@ from dynafast import Client
 from tests.client.forking import KEYS
 from tests.client.server import Server
 from tests.sources import ROOT
+from tests.tools import need
 
 NO_WIPED_PAGES = "int madvise(void *page, unsigned long size, int advice) { return %d; }"
 
@@ -40,9 +40,10 @@ def test_each_process_has_its_own_connections(name):
     run(name)
 
 
-@pytest.mark.skipif(sys.platform != "linux" or not shutil.which("cc"), reason="needs LD_PRELOAD and a C compiler")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs LD_PRELOAD")
 @pytest.mark.parametrize("result", [-1, 0], ids=["an old kernel", "an emulator that ignores advice"])
 def test_a_fork_is_noticed_without_pages_that_are_wiped(tmp_path, result):
+    need("cc")
     library = tmp_path / "madvise.so"
     command = ["cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-"]
     subprocess.run(command, input=NO_WIPED_PAGES % result, text=True, check=True)

@@ -17,11 +17,11 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
 
 from tests.cluster.load import eventually
 from tests.packaging.deployed import PACKAGING, command, environment
+from tests.tools import need
 
 Json = dict[str, Any]
 
@@ -35,8 +35,7 @@ IMAGE_VARIABLES = dict(
 
 def build(scratch: Path) -> dict[str, Json]:
     """Return all objects by "Kind/name", with the optional ones switched on as the guide says."""
-    if shutil.which("kustomize") is None:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)("these tests need the program kustomize")
+    need("kustomize")
     copy = shutil.copytree(PACKAGING / "kubernetes", scratch / "manifests")
     top = copy / "cluster/kustomization.yaml"
     top.write_text(top.read_text().replace("# - ../", "- ../"))

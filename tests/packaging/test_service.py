@@ -3,7 +3,6 @@
 import configparser
 import re
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -14,6 +13,7 @@ import pytest
 
 from tests.cluster.load import free_address
 from tests.packaging.deployed import DEADLINE_S, OPTIONS, PACKAGING, running
+from tests.tools import need
 
 UNIT = PACKAGING / "dynafast.service"
 INIT_UNIT = PACKAGING / "dynafast-init.service"
@@ -31,9 +31,9 @@ def exec_start(path: Path, state_directory: Path) -> list[str]:
     return [word.replace("${STATE_DIRECTORY}", str(state_directory)) for word in words]
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze, of the package systemd")
 @pytest.mark.parametrize("path", [UNIT, INIT_UNIT], ids=lambda path: path.name)
 def test_systemd_accepts_the_unit(tmp_path: Path, path: Path) -> None:
+    need("systemd-analyze")
     unit = tmp_path / path.name
     unit.write_text(path.read_text().replace(PROGRAM, sys.executable))  # systemd looks whether the program is there
     done = subprocess.run(

@@ -23,6 +23,7 @@ from dynafast.storage.budget import MIB, Budget
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.rocks import RocksStore
 from dynafast.storage.scanning import READAHEAD, read_options
+from tests.tools import need
 
 TINY = Budget(disk=32 * MIB)  # tables of 128 KiB, and 1 MiB for a compaction and for the first level
 SMALL = Budget(disk=512 * MIB)  # memtables of 2 MiB, and tables of 1 MiB
@@ -100,8 +101,7 @@ def number(part, name):
 
 def traced(directory, program, calls, without):
     """Run a program, perhaps *without* a setter. Return each of its *calls*, and whether the main thread made it."""
-    if shutil.which("strace") is None:
-        pytest.skip("needs strace")
+    need("strace")
     if without:
         program = f"import rocksdict; rocksdict.Options.{without} = lambda *_: None{program}"
     shutil.rmtree(directory / "data", ignore_errors=True)
