@@ -27,15 +27,15 @@ def _others_s() -> float:
 def test_99_9_percent_within_300_ms_while_nodes_come_and_go() -> None:
     """Gets and puts at a constant rate while a node is killed, started again, and another joins; none of them fails.
 
-    A broken promise says nothing if other programs took the processors, so the measurement is then repeated.
+    High latency says nothing if other programs took the cores, so only that leads to another measurement.
     """
     for _ in range(TRIES):
         before_s = _others_s()
         result = measure(SECONDS)
+        assert (result.requests, result.errors) == (500 * SECONDS, {})
+        assert [name for _, name in result.events] == ["n2.kill", "n2.start", "add_node"]
         others = (_others_s() - before_s) / (SECONDS * (os.cpu_count() or 1))
         if is_kept(result) or others < OTHERS_MAX:
             break
     print(f"other programs had {others:.0%} of the processors")
     result.assert_sla("p99.9=300ms")
-    assert (result.requests, result.errors) == (500 * SECONDS, {})
-    assert [name for _, name in result.events] == ["n2.kill", "n2.start", "add_node"]
