@@ -7,9 +7,8 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcmp, memset
 
 from dynafast._ext.load.wire cimport (
-    CONTROL, FOUND, MISSING, STORED, Response, Buffer, Codec, Put, Wire, fail, line_end, put_bytes, put_decimal, put_text,
-    reserve, take_decimal,
-    wrap_codec,
+    CONTROL, FOUND, MISSING, STORED, Buffer, Codec, Put, Response, Wire, fail, line_end, put_bytes, put_decimal,
+    put_text, reserve, take_decimal, wrap_codec,
 )
 
 cdef extern from "<string.h>" nogil:
