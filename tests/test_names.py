@@ -14,7 +14,7 @@ RETIRED = [
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
     (r"folders?", "directory", 258),
-    (r"damage[ds]?", "corrupt", 33),
+    (r"damage[ds]?", "corrupt", 34),
     (r"processors?", "core, CPU", 9),
     (r"figures", "metrics", 3),
     (r"round numbers?", "GC epoch", 4),

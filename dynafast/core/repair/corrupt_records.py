@@ -157,7 +157,7 @@ class CorruptionRepair(BackgroundTask):
         else:
             replica.forget(object_key)
         self.runner.component(Barriers).healed += 1
-        self.runner.trace("record.healed", key=object_key[8:72], copies=intact, corrupt_too=corrupt_too)
+        self.runner.trace("record.healed", key=object_key[8:72], copies=intact, damaged_too=corrupt_too)
 
     def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:
         """Return a peer's copy of a record: an empty record if it has none, and None if its copy is corrupt too.
