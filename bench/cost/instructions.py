@@ -35,8 +35,10 @@ WINDOWS = 120
 SETTLE_S = 10  # switching the counting on pauses the nodes, and after a pause a home reads a quorum for a while
 # Counting is on inside the first of these functions, and off again inside the others, which do background work.
 # Callgrind ignores a pattern that has the same literal beginning as an earlier one.
-TOGGLES = ("__pyx_pw_*Reactor_*turn", "*Connection__pass_to_node", "*_4Call_received", "*_7request_*go_on")
-CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", *(f"--toggle-collect={name}" for name in TOGGLES))
+TOGGLES = ("__pyx_pw_*Reactor_*turn", "*Connection__pass_to_node", "*_4Call_received", "*_11Coordinator_*run_slice")
+EARLIER_TOGGLES = ("*_7request_*go_on",)  # names in the releases that --python can count
+CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no")
+CALLGRIND_TOGGLES = tuple(f"--toggle-collect={name}" for name in TOGGLES + EARLIER_TOGGLES)
 
 
 def _ask(stream: BinaryIO, messages: list[list[object]], expected: int) -> None:
@@ -86,7 +88,7 @@ def measure(
 ) -> dict[str, int]:
     """Return the instructions for a put and for a get, with nodes that the interpreter *python* runs with *options*."""
     cluster = Cluster(nodes, replicas=nodes, durability="interval", options=options, start_timeout_s=300)
-    callgrind = (*CALLGRIND, f"--callgrind-out-file={profiles}/%p")
+    callgrind = (*CALLGRIND, *CALLGRIND_TOGGLES, f"--callgrind-out-file={profiles}/%p")
     cluster.command = (*callgrind, python, "-P", *cluster.command[1:])
     rng, found = random.Random(0), {}
     with cluster, ExitStack() as stack:
