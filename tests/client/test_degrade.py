@@ -37,6 +37,7 @@ def test_an_overloaded_node_is_not_taken_for_a_dead_one():
     assert not world.store.written
 
 
+@pytest.mark.slow
 def test_the_last_of_three_machines_serves_clients_views_and_calls():
     with Cluster(3, partitions=8) as cluster, cluster.client() as strict, cluster.client(degrade=True) as client:
         assert not client.put("before", "1").degraded

@@ -102,6 +102,7 @@ def test_interrupted_call_leaves_the_client_usable() -> None:
 
 
 @pytest.mark.parametrize(("kind", "connected"), [(KeyboardInterrupt, False), (TimeoutError, True), (ValueError, True)])
+@pytest.mark.slow
 def test_the_client_works_after_an_exception_at_any_line(
     kind: type[BaseException], connected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

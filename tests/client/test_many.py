@@ -62,6 +62,7 @@ def test_async_scan_yields_the_same(cluster: Cluster, backend: str) -> None:
     anyio.run(main, backend=backend)
 
 
+@pytest.mark.slow
 def test_scan_goes_on_when_a_node_dies(cluster: Cluster) -> None:
     with cluster.client() as client:
         keys = client.scan()
@@ -148,6 +149,7 @@ def test_a_delete_succeeds_although_the_key_is_written_after_each_of_its_reads(
         assert client.get(b"busy").values == []
 
 
+@pytest.mark.slow
 def test_a_delete_takes_away_what_an_expired_newer_value_hides(cluster: Cluster) -> None:
     """For a client with which the last writer wins, there is no value, but the older one is still there."""
     with cluster.client() as client, Client(cluster.addresses, resolver=lww) as last:
@@ -169,6 +171,7 @@ def test_large_values_are_written_and_read_in_small_batches() -> None:
     assert sizes == [128, 74, 2]
 
 
+@pytest.mark.slow
 def test_many_writes_go_on_when_a_node_dies(cluster: Cluster) -> None:
     with cluster.client() as client:
         client.put(b"begun", b"")

@@ -252,6 +252,7 @@ def play_any(seed: int) -> None:
         world.settle(dice.choice([0.0, 0.5, 15.0]))
 
 
+@pytest.mark.slow
 def test_every_verb_ends_within_the_timeout_among_failing_nodes() -> None:
     """Retries, pauses that a node asks for and the reads that settle an outcome included."""
     for seed in range(500):

@@ -104,6 +104,7 @@ def test_the_advice_works(survivor: Cluster, call: Any, options: dict[str, int],
         call(client, **options | {name: int(count) for name, count in re.findall(r"(\w+)=(\d)", remedy)})
 
 
+@pytest.mark.slow
 def test_degrade_is_suggested_where_it_helps(survivor: Cluster) -> None:
     with survivor.client() as client:
         items = client.sorted_map("k")

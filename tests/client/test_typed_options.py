@@ -138,6 +138,7 @@ def are_spellings(one, other):
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("library", OPTIONS)
+@pytest.mark.slow
 def test_exactly_the_values_that_would_change_their_meaning_are_refused(library):
     outcomes, wrong = Counter(), []
     for seed in range(4 * len(SEEDS)):  # few models of msgspec are refused

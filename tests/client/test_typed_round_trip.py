@@ -98,6 +98,7 @@ def round_trip(kind, value):
 
 
 @pytest.mark.parametrize("library", ["dataclasses", "pydantic", "msgspec"])
+@pytest.mark.slow
 def test_drawn_values_come_back_and_only_those_with_strays_are_refused(library):
     outcomes = Counter()
     for seed in range(100):

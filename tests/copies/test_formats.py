@@ -192,6 +192,7 @@ def test_json_may_be_cut_into_chunks_anywhere(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize("kind", ["csv", "json"])
+@pytest.mark.slow
 def test_the_check_does_not_keep_the_file_or_its_keys_in_memory(kind: str) -> None:
     keys = [f"{number:01000}" for number in range(5000)]
     content = "id\n" + "\n".join(keys) if kind == "csv" else json.dumps([{"id": key} for key in keys])

@@ -17,6 +17,8 @@ from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 
+pytestmark = pytest.mark.slow  # most of these simulate minutes of load
+
 MS = 1_000_000
 
 

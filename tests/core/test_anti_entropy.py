@@ -93,6 +93,7 @@ def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(
     assert (sum(listed) < 1000) == knows
 
 
+@pytest.mark.slow
 def test_only_roots_travel_while_replicas_are_alike_and_written_to() -> None:
     cluster = Cluster(3)
     client = cluster.client(0)

@@ -69,6 +69,7 @@ def test_a_paused_node_is_suspected_within_a_second_and_trusted_at_its_first_ans
     assert [name for name, _ in seen(cluster, "peer.suspected")].count(paused.name) == 0, "who was away accuses nobody"
 
 
+@pytest.mark.slow
 def test_a_slow_node_is_suspected_once_at_most_and_then_known_to_be_slow() -> None:
     """800 ms for each answer is more than the least patience; it grows with the answers."""
     cluster = Cluster(3)

@@ -92,6 +92,7 @@ def test_a_single_node_syncs_what_it_expires_although_no_client_writes():
     assert (replica.outdated, replica.unsynced) == (600, {})
 
 
+@pytest.mark.slow
 def test_one_fence_serves_all_leaders():
     stage = started()
     plant(stage.hosts, 3000)

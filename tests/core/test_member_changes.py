@@ -51,6 +51,7 @@ def nothing_moves(cluster: Cluster) -> bool:
 
 
 @pytest.mark.parametrize("asked", [0, 3])
+@pytest.mark.slow
 def test_a_node_leaves_and_ends_when_it_has_handed_over(asked: int) -> None:
     cluster, load = filled(4)
     leaver = cluster.members[3]
@@ -66,6 +67,7 @@ def test_a_node_leaves_and_ends_when_it_has_handed_over(asked: int) -> None:
     assert not leaver.node.cluster.own_seats()
 
 
+@pytest.mark.slow
 def test_a_leave_goes_on_after_a_crash_of_the_leaver() -> None:
     cluster, load = filled(4)
     leaver = cluster.members[3]
@@ -204,6 +206,7 @@ def test_a_dead_node_is_removed_and_its_seats_are_claimed() -> None:
 
 
 @pytest.mark.parametrize("hosts", [1, 2])
+@pytest.mark.slow
 def test_of_several_nodes_on_one_host_one_may_leave_however_few_hosts_there_are(hosts: int) -> None:
     cluster = Cluster(hosts)
     load = Load(cluster)

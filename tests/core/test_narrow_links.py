@@ -88,6 +88,7 @@ def test_a_returning_node_is_sent_at_most_twice_what_it_lacks(seed, hinted, size
     assert not events(cluster, "peer.silent")
 
 
+@pytest.mark.slow
 def test_gc_waits_for_slow_records_and_resumes_afterwards():
     """Each new GC epoch would invalidate the records in flight."""
     cluster = NarrowCluster(3)

@@ -51,6 +51,7 @@ def test_plan_of_a_join_counts_what_the_new_node_gets() -> None:
     assert abs(to_new - 64 * 3 * 2 / 7) <= 5
 
 
+@pytest.mark.slow
 def test_plan_of_a_join_warns_if_the_new_node_makes_its_zone_too_heavy() -> None:
     stage = ScenarioCluster(nodes=6, zones=3, partitions=64)
     stage.begin()

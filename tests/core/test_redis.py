@@ -416,6 +416,7 @@ def test_values_that_are_being_written_keep_input_back() -> None:
             assert pipe.ask(command, b"k", value) == "OK", "what is answered is under way no more"
 
 
+@pytest.mark.slow
 def test_a_large_value_comes_through_another_coordinator_in_parts() -> None:
     cluster = Cluster(4)
     pipe = RedisPipe(outsider(cluster))

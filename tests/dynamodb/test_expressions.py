@@ -125,6 +125,7 @@ def test_an_update_that_multiplies_a_value_is_refused_before_it_is_built(express
         assert service.refusal("UpdateItem", Key=KEY, UpdateExpression=expression).startswith("Item size to update")
 
 
+@pytest.mark.slow
 def test_mutated_expressions_are_served_or_refused() -> None:
     """Any exception but an error of the API fails the test."""
     random, service, outcomes = Random(1), Service(), Counter[str]()

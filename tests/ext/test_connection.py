@@ -457,6 +457,7 @@ def test_more_requests_than_may_wait_are_answered_overloaded() -> None:
     assert len(pipe.answers()) == 1024
 
 
+@pytest.mark.slow
 def test_clients_gone_in_mid_request_leave_nothing_behind() -> None:
     """Connections that die at any byte of a request do not grow the node."""
     cluster = Cluster(1, partitions=1)
