@@ -9,7 +9,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.registry import bugs, catch, play, scenarios
 from dynafast.sim.run import simulate
 
-NAMES = [name for name, scenario in scenarios().items() if scenario.stage.workload != "dynamodb"]
+NAMES = [name for name, scenario in scenarios().items() if scenario.cluster_type.workload != "dynamodb"]
 
 
 @pytest.mark.parametrize("name", NAMES)

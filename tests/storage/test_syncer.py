@@ -25,7 +25,7 @@ from dynafast._ext.storage import syncer as module
 from dynafast.errors import StoreError
 
 folder, fault = Path(sys.argv[1]), sys.argv[2]
-flusher = module.LogFlusher(folder)
+flusher = module.WalSyncer(folder)
 
 def append(name, text):
     with open(folder / name, "ab", buffering=0) as file:
