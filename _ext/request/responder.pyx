@@ -184,13 +184,17 @@ cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Rec
 
     If the record expires, it does so by ``incoming.last``, and its item in the expiry index comes no later. So the
     stand-in gets a value that expires then. `Replica.keep` counts it for erasure, and adds an item to the index only if
-    *incoming* needs an earlier one: renewing a TTL adds none.
+    *incoming* needs an earlier one: renewing a TTL adds none. A permanent record has no item, and a stand-in without a
+    value claims none.
     """
     cdef Record held = table.recall(object_key, digest, to_replace=True)
     cdef Version value
-    if held is not None and table.replica.hot.digests.is_expiring(object_key):
+    if held is None:
+        return None
+    held.last = incoming.last       # with 0, it would pass for an expired record that awaits the first sweep
+    if table.replica.hot.digests.is_expiring(object_key):
         memset(&value, 0, sizeof(Version))
-        held.last = value.expiry = incoming.last
+        value.expiry = incoming.last
         held.allocate_dots(1)
         held.keep(&value)
     return held

@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.keys import item_key, position_of
+from dynafast.core.gc.sweep import Sweep
 from dynafast.core.node import BUILD_COUNT
 from dynafast.core.repair.trees import Checkpoints, Scrub
 from dynafast.protocol import Op, partition_at
@@ -273,6 +274,22 @@ def ttl_shortened_unread(cluster: DigestCluster) -> None:
             host.disk.unreadable = False
             due = host.node.cluster.replica.gc.index.items()[cluster.stored(key)]
             cluster.expect(due < host.node.coordinator.time + (60_000 << 16), "the index has the earlier time")
+
+
+def ttl_added_before_the_first_sweep(cluster: DigestCluster) -> None:
+    """A replica that has not swept since its start replaces a permanent value, unread, by one with a TTL."""
+    coordinator, restarted, _ = cluster.holders(KEY)
+    restarted.restart()
+    vars(restarted.node.runner.component(Sweep))["_waiting"] = True  # as idle as while its clock is not verified
+    cluster.settle()
+    shown = cluster.put(coordinator, KEY, b"first", w=3)
+    restarted.disk.unreadable = True
+    cluster.put(coordinator, KEY, b"brief", shown, w=3, pw=3, ttl=10_000)
+    restarted.disk.unreadable = False
+    gc = restarted.node.cluster.replica.gc
+    cluster.expect(gc.over == 0, "the replica has not swept yet")
+    cluster.expect(cluster.stored(KEY) in gc.index.items(), "the index has the value")
+    restarted.restart()
 
 
 def sibling_behind_a_digest(cluster: DigestCluster) -> None:
