@@ -11,7 +11,7 @@ Switches, read from the environment at build time:
 * ``DYNAFAST_ANNOTATE=1``: writes ``_ext/NAME.html``, which shows where C calls into Python.
 * ``DYNAFAST_BENCH=0``: leaves ``bench/_ext`` out, as ``make demo`` and ``make test`` do.
 * ``DYNAFAST_PREBUILT=1``: leaves the compiled modules out: ``make build`` compiles them meanwhile, with ``build_ext``.
-* ``DYNAFAST_CACHE=DIR``: keeps compiled modules there instead of in ``build/modules``, so that checkouts share them.
+* ``DYNAFAST_BUILD_CACHE=DIR``: keeps compiled modules there instead of in ``build/modules``, for checkouts to share.
   A module is compiled again only if its sources, its flags or the compilers differ.
 
 Checks are switched off here alone: a header or a decorator in a ``.pyx`` would override the debug build.
@@ -45,7 +45,7 @@ PREBUILT = os.environ.get("DYNAFAST_PREBUILT") == "1"
 BENCH = IN_PLACE and not DEBUG and sys.platform == "linux" and os.environ.get("DYNAFAST_BENCH") != "0"
 SANITIZERS = ["-fsanitize=address,undefined"] if SANITIZE else []
 ANNOTATE = os.environ.get("DYNAFAST_ANNOTATE") == "1"
-CACHE = Path(os.environ.get("DYNAFAST_CACHE") or "build/modules")
+CACHE = Path(os.environ.get("DYNAFAST_BUILD_CACHE") or "build/modules")
 CACHE_MAX_COUNT = 1000  # about 150 MB. The modules that were used longest ago go first
 SHARED = (
     "dynafast._ext.shared"  # Cython generates it, with the helper functions that each module would otherwise repeat

@@ -46,7 +46,7 @@ def make_project(directory: Path, sources: dict[str, str]) -> None:
 
 
 def python(directory: Path, *words: str, debug: bool = True) -> str:
-    environment = os.environ | {"DYNAFAST_DEBUG": str(int(debug)), "DYNAFAST_CACHE": ""}
+    environment = os.environ | {"DYNAFAST_DEBUG": str(int(debug)), "DYNAFAST_BUILD_CACHE": ""}
     return subprocess.check_output([sys.executable, *words], cwd=directory, env=environment, text=True)
 
 
@@ -97,3 +97,13 @@ def test_no_source_switches_a_check_off() -> None:
     sources = list((ROOT / "_ext").rglob("*.p[xy][dix]"))
     assert sources
     assert [path for path in sources if switch.search(path.read_text())] == []
+
+
+def test_no_switch_of_the_build_is_also_a_setting_of_the_node():
+    switches, settings = (
+        set(re.findall(r"DYNAFAST_\w+", (ROOT / name).read_text()))
+        for name in ("setup.py", "docs/reference/settings.md")
+    )
+    assert "DYNAFAST_DEBUG" in switches
+    assert "DYNAFAST_CACHE" in settings
+    assert switches.isdisjoint(settings)
