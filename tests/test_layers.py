@@ -258,8 +258,8 @@ MODULES = {
 }
 # Each may import from those before it.
 CORE_ROOMS = [
-    *("cluster", "background", "formats", "membership", "health", "connections", "gc", "repair", "transfer"),
-    *("requests", "feed", "copies", "admin", "redis"),
+    *("cluster", "background", "formats", "membership", "health", "connections", "gc", "repair", "requests"),
+    *("feed", "transfer", "copies", "admin", "redis"),
 ]
 
 

@@ -11,9 +11,9 @@ from the ones above it in this list:
 * `connections`: links between nodes, and access control.
 * `gc`: expiry and garbage collection.
 * `repair`: hinted handoff, anti-entropy, and the repair of corruption.
-* `transfer`: moves partitions between nodes.
 * `requests`: scans and ranges. Gets and puts are compiled, in `dynafast._ext.request`.
 * `feed`: the change feed.
+* `transfer`: moves partitions between nodes.
 * `copies`: what backups, restores and standbys need of a node.
 * `admin`: the requests of operators.
 * `redis`: Redis commands.
