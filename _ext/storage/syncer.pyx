@@ -3,7 +3,7 @@
 RocksDB writes every change to a log before the call returns, so an accepted change is at least in the page cache. Logs
 only grow. So it is enough to call fdatasync on each log that has grown, through any descriptor: the kernel writes back
 the pages of a file, whoever wrote them. RocksDB's own sync does the same, but has two faults. After a write has failed
-because the disk was full, it fails for ever. And a call of it takes the interpreter's lock three times for each sync,
+because the disk was full, it fails permanently. And a call takes the interpreter's lock three times for each sync,
 while the event loop has that lock most of the time.
 
 * *Which logs exist.* The directory is read for the first sync. From then on, inotify names each new or deleted log. It

@@ -149,7 +149,7 @@ def healed_voter(cluster: ScenarioCluster) -> None:
     _get(cluster, one)
     cluster.rest()
     cluster.expect(
-        _prepare(cluster, two, _ballot(cluster, 1), number=before) == "stale-round", "an agreement begins anew"
+        _prepare(cluster, two, _ballot(cluster, 1), number=before) == "stale-round", "an agreement begins again"
     )
 
 
