@@ -37,6 +37,7 @@ STEP_COST = COST_MAX
 HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = NOTHING, SAME, OTHER, HINT
 
 cdef object _OBJECTS = Family.OBJECTS
+cdef object _META = Family.META
 
 
 cdef bytes _stored(Records records, bytes object_key, bint is_slow):
@@ -118,17 +119,17 @@ cdef class GarbageCollector:
         agreement: they have no valid value by now, or too long a context. It returns when to offer the record again;
         0: it becomes a candidate, which `review` offers with the time NEVER. A step reads up to *budget* small records.
         """
-        page = self._due_page(now)
-        if page is None:
+        items = self._due_items(now, budget)
+        if items is None:
             return False
-        self._examine(page[0], page[1], now, offer, True, budget)
+        self._examine(None, items, now, offer, True, budget)
         return True
 
-    def _due_page(self, uint64_t now):
-        """Bring the index up to the timestamp *now*. Return key and items of its first due page, or None."""
+    def _due_items(self, uint64_t now, int limit):
+        """Bring the index up to the timestamp *now*. Return its next due items, in key order, or None."""
         self.over = max(self.over, now)
         self.index.store(now, is_needless=self._is_needless)
-        return self.index.next_due(now)
+        return self.index.due.take(now, limit)
 
     def _is_needless(self, bytes object_key, uint64_t time):
         """Whether the cache shows that a key does not need its item. A write that makes it need one adds that itself.
@@ -163,8 +164,7 @@ cdef class GarbageCollector:
 
     def keys_to_sweep(self, uint64_t now):
         """Return the object keys that the next `sweep` may read."""
-        page = self._due_page(now)
-        return [] if page is None else [key for key, time in page[1] if time <= now]
+        return [key for key, time in self._due_items(now, COST_MAX) or () if time <= now]
 
     def keys_to_review(self, bytes after not None):
         """Return the object keys that the next `review` may read."""
@@ -172,7 +172,7 @@ cdef class GarbageCollector:
         return [] if page is None else [key for key, _ in page[1]]
 
     cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed, int budget) except -1:
-        """Look at the records of one page of the index, and write the outcome in one batch.
+        """Look at the records of some *timed* items, or of a *page* of candidates. Write the outcome in one batch.
 
         Returns how many items are candidates now, or were not looked at.
         """
@@ -221,15 +221,16 @@ cdef class GarbageCollector:
                 later.append((key, min(time or last, last)))
         if not timed and items and candidates == items:
             return len(items)
-        if timed:
-            self.index.put_page(batch, page, left)
-        else:
+        if not timed:
             self.index.put_reviewed(batch, page, items, left + candidates)
+        elif not left:
+            for page in self.index.due.finished:
+                batch.delete(_META, page)
         if timed and candidates:
             self.index.put_candidates(batch, candidates)
         self._write(batch, expired, later, hints)
         if timed:
-            self.index.unfinished = (page, left) if left else None
+            self.index.due.confirm(left)
         return len(left) + len(candidates)
 
     cdef int _write(self, object batch, list expired, list later, list hints) except -1:

@@ -8,13 +8,10 @@ from dynafast._ext.data.journal cimport Journal
 cdef class ExpiryIndex:
     cdef Journal journal
     cdef object disk
-    cdef bytes floor                # no timed page has a lower key; None: there is no timed page
-    cdef tuple unfinished           # key and items of the page that the sweep has last written back; or None
+    cdef object due                 # the `DueItems` of the timed pages
     cdef uint64_t stored_at         # the timestamp of the last `store`
     cdef object clearance(self)
-    cdef tuple next_due(self, uint64_t now)
     cdef tuple next_candidates(self, bytes after)
-    cdef tuple _first_page(self, bytes start, bytes end)
     cdef int put_page(self, object batch, bytes key, list items) except -1
     cdef bint is_candidate(self, bytes object_key) except -1
     cdef int put_candidates(self, object batch, list items) except -1

@@ -8,9 +8,12 @@ entries of `Family.META`. Near times share a page per 4 s. Far ones share wider 
 their time comes closer, so that random TTLs still fill pages. *Candidates* are the records whose deletion is overdue;
 their pages have no time, and are read in turn. A key is a candidate only once, however often it is deleted::
 
-    "index/t" time (8) journal entry (8) page (4)       items, encoded as in the journal
-    "index/c" journal entry (8)                         the same, with a `label` in the place of each time
-    "index/k" hash of an object key (8)                 the key of the page on which it is a candidate
+    "index/t" time (8) position (8) journal entry (8) page (4)      items, encoded as in the journal
+    "index/c" journal entry (8)                                     the same, with a `label` in the place of each time
+    "index/k" hash of an object key (8)                             the key of the page on which it is a candidate
+
+The position is that of the page's first key, so that `DueItems` can merge the pages of one time. Earlier releases leave
+it out. Neither they nor this one read more of a page's key than its time.
 """
 
 from dynafast.errors import CorruptRecordError
@@ -24,6 +27,7 @@ from libc.string cimport memcmp
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw
 from dynafast._ext.data.atomic cimport is_atomic
+from dynafast._ext.data.due cimport DueItems
 from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
 from dynafast._ext.data.reaping cimport has_atomic_value, newest_time
 from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, Record, gone_at
@@ -97,7 +101,7 @@ cdef class ExpiryIndex:
     def __init__(self, Journal journal not None):
         self.journal = journal
         self.disk = journal.disk
-        self.floor = _TIMED
+        self.due = DueItems(self.disk, _TIMED, _END)
 
     cdef object clearance(self):
         """Return a batch that deletes the whole index."""
@@ -115,6 +119,7 @@ cdef class ExpiryIndex:
         cdef Py_ssize_t size = journal.unindexed.size, first
         cdef uint64_t indexed = journal.last
         cdef dict page = None, pages = {}
+        cdef bytes lowest = _END
         cdef uint64_t due, page_time = 0
         cdef bint urgent = journal.earliest <= now and now - self.stored_at >= ms_to_time(GATHER_MS)
         if size == 0 or not (everything or urgent or size >= UNINDEXED_MAX):
@@ -129,10 +134,11 @@ cdef class ExpiryIndex:
                 page[key] = due
         batch = Batch(frees_space=True)     # the sweep finds expired records only through pages
         for time, page in pages.items():
-            items = [(key, page[key]) for key in sorted(page)]      # as in the store, so that neighbours share blocks
-            prefix = _TIMED + _number(time) + _number(indexed + 1)
+            items = [(key, page[key]) for key in sorted(page)]
             for first in range(0, len(items), PAGE_ITEMS):
-                self.put_page(batch, prefix + _number(first)[4:], items[first:first + PAGE_ITEMS])
+                key = _TIMED + _number(time) + items[first][0][:8] + _number(indexed + 1) + _number(first)[4:]
+                self.put_page(batch, key, items[first:first + PAGE_ITEMS])
+                lowest = min(lowest, key)
         journal.put_header(batch, journal.first, indexed)
         earliest, journal.earliest = journal.earliest, UINT64_MAX
         try:
@@ -143,32 +149,17 @@ cdef class ExpiryIndex:
         journal.unindexed.drop(size)
         journal.indexed, self.stored_at = indexed, now
         if pages:
-            lowest = _TIMED + _number(min(pages)) + _number(indexed + 1)
-            self.floor = lowest if self.floor is None else min(self.floor, lowest)
+            self.due.note_pages(lowest)
 
     def is_pending(self, uint64_t time):
         """Whether the sweep may have yet to look at a record that has expired by the timestamp *time*."""
         time = gone_at(time + ms_to_time(RETRY_EXPIRING_MS))     # a record outlasts the retries of its write
-        return self.journal.earliest <= time or self.next_due(time) is not None
-
-    cdef tuple next_due(self, uint64_t now):
-        """Return key and items of the first page whose time has come, or None."""
-        cdef bytes end = _TIMED + _number(now) + b"\xff"
-        if self.floor is None or self.floor >= end:
-            return None
-        if self.unfinished is not None and self.unfinished[0] == self.floor:
-            return self.unfinished          # a page takes several steps, and a scan would be a quarter of each
-        page = self._first_page(self.floor, _END)
-        self.floor = None if page is None else page[0]
-        return None if page is None or self.floor >= end else page
+        return self.journal.earliest <= time or self.due.has_page(time)
 
     cdef tuple next_candidates(self, bytes after):
         """Return key and items of the first page of candidates above the key *after*, or None."""
-        return self._first_page(max(_CANDIDATES, after + b"\0"), _CANDIDATES_END)
-
-    cdef tuple _first_page(self, bytes start, bytes end):
         try:
-            found = self.disk.scan(_META, start, end, limit=1)
+            found = self.disk.scan(_META, max(_CANDIDATES, after + b"\0"), _CANDIDATES_END, limit=1)
         except CorruptRecordError:          # the store reports the file
             return None
         for key, value in found:
@@ -244,8 +235,8 @@ cdef class ExpiryIndex:
         cdef bint is_timed
         cdef Item item
         cdef list pages = self._pages(max(start, _CANDIDATES), _CANDIDATES_END)
-        if (is_timed := not pages) and self.floor is not None:
-            pages = self._pages(max(start, self.floor), _TIMED + _number(overdue))
+        if (is_timed := not pages) and (lowest := self.due.lowest) is not None:
+            pages = self._pages(max(start, lowest), _TIMED + _number(overdue))
         for _, page in pages:
             if isinstance(page, CorruptRecordError):
                 continue

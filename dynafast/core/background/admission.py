@@ -7,7 +7,8 @@ that they need.
 
 Pieces wait in three lanes, which take turns. Each lane also has a credit of its own, so that it never stops:
 
-* Bulk work, such as streams and repair, keeps `TRICKLE` of the time.
+* Bulk work, such as streams and repair, keeps `TRICKLE` of the time. While a partition has lost a replica, it keeps
+  `GUARANTEED`, since another failure could then lose data.
 * Work that a user or a handover awaits, such as a scan or the change feed, keeps `GUARANTEED`.
 * Expiry and garbage collection (GC) keep `GUARANTEED`, and each write pays for more. Otherwise the writers that make
   the most garbage would leave the least time to collect it.
@@ -27,6 +28,7 @@ from dataclasses import dataclass, field
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast.core.background.controller import IDLE_NS, SAMPLES_MIN_COUNT, TRICKLE, Controller, Latencies, percentile
 from dynafast.core.background.load_meter import LoadMeter
+from dynafast.core.background.sizing import PieceSizer
 from dynafast.errors import StoreError
 
 # Returns (monotonic time, CPU time of the thread that owns the core), in nanoseconds.
@@ -102,8 +104,8 @@ class Admission:
         self._refused = refused
         now_ns, cpu_ns = self._stopwatch()
         self._controller, self._load = Controller(now_ns), LoadMeter(now_ns, cpu_ns, starved_ns)
-        scale = min(1, self._limit / (TRICKLE + GUARANTEED))  # the guarantees keep to the limit too
-        self._bulk, self._awaited = _Lane(scale * TRICKLE), _Lane(scale * GUARANTEED)
+        self._bulk, self._awaited = _Lane(0), _Lane(0)
+        self.set_guarantees(is_rebuilding=False)
         self._garbage = _Lane(GUARANTEED, GARBAGE_CREDIT_MAX_NS)
         self._lanes = deque([self._awaited, self._bulk, self._garbage])  # the first has the next turn
         self._common = _Credit(min(self._limit, GUARANTEED))
@@ -142,6 +144,12 @@ class Admission:
         """Whether pieces wait that may run as soon as the events that have arrived are handled."""
         return self._armed_cpu_ns is not None and self._common.left_ns > 0
 
+    def set_guarantees(self, *, is_rebuilding: bool) -> None:
+        """Set what the lanes keep. *is_rebuilding*: the seats of a removed node do not all have new owners yet."""
+        bulk = GUARANTEED if is_rebuilding else TRICKLE
+        scale = min(1, self._limit / (bulk + GUARANTEED))  # the guarantees keep to the limit too
+        self._bulk.share, self._awaited.share = scale * bulk, scale * GUARANTEED
+
     def piece_size(self, count: int) -> int:
         """Return how many records a piece should take, if *count* at a time are the most efficient.
 
@@ -150,6 +158,10 @@ class Admission:
         """
         is_idle = self.is_idle and self._credited_ns - self._written_ns >= IDLE_NS  # peers send it no writes either
         return count if is_idle or self._load.spare < 1 / 2 else -(-count // SPLIT)
+
+    def sizer(self, most: int) -> PieceSizer:
+        """Return what sizes a kind of piece by its CPU time, for work whose cost per record varies."""
+        return PieceSizer(most, lambda: self._stopwatch()[1])
 
     def run(self, piece: Piece, *, awaited: bool = False) -> None:
         """Run *piece* now if there is credit and no other piece waits; otherwise as `later` does."""

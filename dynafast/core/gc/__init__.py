@@ -15,6 +15,6 @@
 `backlog` counts the garbage that is overdue.
 
 The loops over records are compiled, and so lie in a lower layer. In ``_ext/data/``, ``index`` is the expiry index,
-``gc`` sweeps it, and ``reaping`` verifies and deletes tombstones. In ``_ext/request/``, ``triage`` sorts garbage into
-pages, and ``expiring`` votes on the expiry of atomic values.
+``due`` reads it in key order, ``gc`` sweeps it, and ``reaping`` verifies and deletes tombstones. In ``_ext/request/``,
+``triage`` sorts garbage into pages, and ``expiring`` votes on the expiry of atomic values.
 """

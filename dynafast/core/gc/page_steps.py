@@ -10,11 +10,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from dynafast._ext.request.triage import is_page_of_keys
+from dynafast._ext.request.triage import PAGE_KEYS, is_page_of_keys
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
 from dynafast.core.background.runner import BackgroundRunner, Component, Ops
+from dynafast.core.background.sizing import PieceSizer
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
@@ -62,12 +63,18 @@ class PageSteps(Component):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._steps: dict[Op, Step] = {}
+        self._sizers: dict[Op, PieceSizer] = {}
         self._waiting: deque[tuple[list[bytes], Piece]] = deque()  # the first one is about to run
 
     def serve(self, steps: dict[Op, Step]) -> Ops:
         """Register the steps of a task, and return the handlers for its `ops`."""
         self._steps |= steps
+        self._sizers |= {op: self.runner.admission.sizer(PAGE_KEYS) for op in steps}
         return {op: partial(self._handle, op) for op in steps}
+
+    def page_keys(self, *ops: Op) -> int:
+        """Return how many keys a page should have to take these steps, judging by what they cost at this node."""
+        return min(self._sizers[op].size for op in ops)
 
     def ask(self, op: Op, requests: dict[Peer, list[Any]], done: Callable[[Responses], None]) -> None:
         """Have some replicas take a step, each with its own fields. They respond after an fsync."""
@@ -114,6 +121,7 @@ class PageSteps(Component):
         self.run(fields[0], partial(self._take, op, connection.peer, fields, respond))
 
     def _take(self, op: Op, leader: bytes, fields: list[Any], respond: Respond) -> None:
+        self._sizers[op].begin()
         try:
             result = self._steps[op](leader, *fields)
         except RequestError as error:
@@ -123,4 +131,5 @@ class PageSteps(Component):
         except (OverflowError, TypeError, ValueError) as error:  # the compiled functions check their arguments
             respond(None, BadRequestError(f"malformed {op.name}: {error}"))
         else:
+            self._sizers[op].end(len(fields[0]))
             self.runner.when_synced(partial(respond, result, None))

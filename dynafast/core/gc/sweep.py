@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import partial
 
 from dynafast._ext.data.gc import STEP_COST
-from dynafast._ext.request.triage import PAGE_KEYS, Triage
+from dynafast._ext.request.triage import Triage
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
@@ -24,9 +24,11 @@ from dynafast.core.gc.atomic_expiry import AtomicExpiry
 from dynafast.core.gc.backlog import Backlog
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
+from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.health.failure_detector import HOPELESS_NS, LOOK_NS, PING_NS
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import StoreError
+from dynafast.protocol import Op
 
 MARGIN_MS = 6_000  # how long a peer may take to hear this node's time
 REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
@@ -57,6 +59,8 @@ class Sweep(BackgroundTask):
             unverified=self._timekeeper.unverified,
         )
         self._offer, self._admission = self._triage.offer, runner.admission
+        self._steps, self._sizer = runner.component(PageSteps), runner.admission.sizer(STEP_COST)
+        self._has_swept = False  # whether the last step has found due items
         self._waiting = False  # whether the next step waits for a gap, or for its records
         self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
         self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
@@ -92,7 +96,8 @@ class Sweep(BackgroundTask):
         if now is None or (self.cluster.store.is_slow and not prefetched and self._prefetch(now)):
             return
         self._triage.rest_ms = self.runner.rest_ms
-        self._expiry.queue.page_keys = self._collection.queue.page_keys = self._admission.piece_size(PAGE_KEYS)
+        self._expiry.queue.page_keys = self._steps.page_keys(Op.GC_PROMISE, Op.GC_ACCEPT)
+        self._collection.queue.page_keys = self._steps.page_keys(Op.GC_VERIFY, Op.GC_REAP)
         try:
             self._waiting = self._read_pages(now)
         finally:
@@ -103,11 +108,21 @@ class Sweep(BackgroundTask):
                 self._collection.seal()
 
     def _read_pages(self, now: int) -> bool:
-        """Read a page that is due, and one of candidates. Return whether more are to come."""
+        """Read some items that are due, and a page of candidates. Return whether more are to come."""
         if self._expiry.is_behind:
             return False
-        swept = self.cluster.replica.gc.sweep(now, self._offer, self._admission.piece_size(STEP_COST))
+        swept = self._sweep(now)
         return self._review(now) or swept
+
+    def _sweep(self, now: int) -> bool:
+        """Look at the next due items, and return whether there were any. Most ticks find none, and are not timed."""
+        replica, read, is_timed = self.cluster.replica, self.cluster.replica.records_read, self._has_swept
+        if is_timed:
+            self._sizer.begin()
+        self._has_swept = replica.gc.sweep(now, self._offer, self._sizer.size)
+        if is_timed:
+            self._sizer.end(replica.records_read - read)
+        return self._has_swept
 
     def _resume(self, *, prefetched: bool = False) -> None:
         with suppress(StoreError):  # the next tick meets the error again, and reports it
