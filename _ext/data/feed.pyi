@@ -9,7 +9,18 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import Replica
 from dynafast.storage.interface import Store
 
-__all__ = ["LOG_PREFIX", "LogWriter", "LoggedReplica", "read_entry", "recalls", "register_tag", "tag_of"]
+__all__ = [
+    "LOG_PREFIX",
+    "LogWriter",
+    "LoggedReplica",
+    "atomic_state",
+    "live_states",
+    "read_entry",
+    "recalls",
+    "register_tag",
+    "state_of",
+    "tag_of",
+]
 
 LOG_PREFIX: bytes
 
@@ -32,4 +43,7 @@ class LoggedReplica(Replica):
 def read_entry(entry: bytes, prefixes: tuple[bytes, ...], tags: dict[bytes, int]) -> int: ...
 def register_tag(register: Register) -> int: ...
 def tag_of(object_key: bytes, record: Record) -> int: ...
+def atomic_state(register: Register) -> list[Any]: ...
+def state_of(object_key: bytes, record: Record, cluster: bytes) -> list[Any]: ...
+def live_states(records: list[tuple[bytes, Record]], now: int, cluster: bytes) -> list[tuple[bytes, list[Any]]]: ...
 def recalls(replica: Replica, object_key: bytes, digest: int) -> bool: ...

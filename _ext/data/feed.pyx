@@ -4,7 +4,7 @@ An entry lies in `Family.MERKLE` under ``LOG_PREFIX + position``. Its *position*
 end, and the salt of the node's start (8 bytes each). Its value is a timestamp (8), then for each key its tag (8), its
 size (2) and the key. All numbers are big-endian.
 
-A *tag* tells two states of one key apart: see `tag_of`.
+A *tag* tells two states of one key apart: see `tag_of`. `state_of` returns a state as consumers get it.
 
 May not: read or trim the log, which `dynafast.core.feed.log` does.
 """
@@ -19,7 +19,7 @@ from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, load_be, put_raw, reserve, store_be
 from dynafast._ext.data.atomic cimport Register, accepted, is_atomic, register_of
-from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.data.record cimport Local, Record, Version, close_context, context_seal
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
 
@@ -32,7 +32,18 @@ cdef enum:
 LOG_PREFIX = b"\xff" * 5 + b"f"     # above the range that a reset of the journal deletes
 cdef bytes _PREFIX = LOG_PREFIX
 
-__all__ = ["LOG_PREFIX", "LogWriter", "LoggedReplica", "read_entry", "recalls", "register_tag", "tag_of"]
+__all__ = [
+    "LOG_PREFIX",
+    "LogWriter",
+    "LoggedReplica",
+    "atomic_state",
+    "live_states",
+    "read_entry",
+    "recalls",
+    "register_tag",
+    "state_of",
+    "tag_of",
+]
 
 
 cpdef uint64_t register_tag(Register register) noexcept:
@@ -45,6 +56,40 @@ cpdef uint64_t tag_of(bytes object_key, Record record) except? 0:
     if is_atomic(object_key):
         return register_tag(register_of(record))
     return record.hash() if record.entry_count else 0
+
+
+cpdef list atomic_state(Register register):
+    """Return the state of an atomic key, as STATES has it."""
+    return [register_tag(register), register.value, register.version, register.end, register.fence, register.collection]
+
+
+def state_of(bytes object_key not None, Record record not None, bytes cluster not None):
+    """Return the state in a record, as STATES has it. Raises CorruptRecordError."""
+    return _state_of(object_key, record, context_seal(cluster))
+
+
+def live_states(list records not None, uint64_t now, bytes cluster not None):
+    """Return ``(object key, state)`` for each ``(object key, record)`` that has a value at the timestamp *now*."""
+    cdef uint64_t seal = context_seal(cluster)
+    return [
+        (key, _state_of(<bytes?>key, record, seal)) for key, record in records if (<Record?>record).expiry() > now
+    ]
+
+
+cdef list _state_of(bytes object_key, Record record, uint64_t seal):
+    if is_atomic(object_key):
+        return atomic_state(register_of(record))
+    tag = tag_of(object_key, record)
+    return [tag, _shown(record), close_context(record, object_key[POSITION_SIZE:], seal, 0) if tag else None]
+
+
+cdef list _shown(Record record):
+    """Do as ``record.shown_at(0)``, but faster for the usual record with one permanent value."""
+    cdef const Version *dot = record.dots
+    if record.dot_count != 1 or dot.size < 0 or dot.expiry:
+        return record.shown_at(0)
+    id, value = (<const char *>dot.id)[:sizeof(dot.id)], (<const char *>dot.value)[:dot.size]
+    return [[dot.actor, dot.counter, dot.time, id, value]]
 
 
 def recalls(Replica replica not None, bytes object_key not None, uint64_t digest):

@@ -23,7 +23,7 @@ cdef enum:
 
 cdef Py_ssize_t _SCAN_SIZE = SCAN_SIZE
 
-__all__ = ["Listing", "compare_rows", "live_keys", "pack_states", "read_rows"]
+__all__ = ["Listing", "StatePacker", "compare_rows", "live_keys", "read_rows"]
 
 
 def read_rows(list page not None, tuple prefixes not None, uint64_t now):
@@ -180,24 +180,34 @@ cdef class Listing:
         return {key: (<Record>record).hash() for key, record in self.records.items()}
 
 
-def pack_states(list records not None, uint64_t now):
-    """Return the encoded page for ``(object key, record)``, in key order. Raises CorruptRecordError.
+@cython.final
+cdef class StatePacker:
+    """Encodes a page of states. Of an atomic key without a value at the timestamp *now*, it has only the fence."""
 
-    Of an atomic key without a value at the timestamp *now*, the page has only the fence.
-    """
-    cdef PageWriter writer = PageWriter()
-    cdef Record record
-    cdef State state
-    cdef bytes key
-    for key, record in records:
-        if len(key) < POSITION_SIZE or record is None:
-            raise ValueError("each row must have an object key and a record")
-        state.key, state.key_size = <const uint8_t *>PyBytes_AS_STRING(key) + POSITION_SIZE, len(key) - POSITION_SIZE
-        if is_atomic(key):
-            _pack_register(writer, &state, register_of(record), now)
-        else:
-            _pack_versions(writer, &state, record)
-    return writer.encoded()
+    cdef PageWriter writer
+    cdef uint64_t now
+
+    def __init__(self, uint64_t now):
+        self.writer, self.now = PageWriter(), now
+
+    def add(self, list records not None):
+        """Append ``(object key, record)``, in key order. Raises CorruptRecordError."""
+        cdef Record record
+        cdef State state
+        cdef bytes key
+        for key, record in records:
+            if len(key) < POSITION_SIZE or record is None:
+                raise ValueError("each row must have an object key and a record")
+            state.key = <const uint8_t *>PyBytes_AS_STRING(key) + POSITION_SIZE
+            state.key_size = len(key) - POSITION_SIZE
+            if is_atomic(key):
+                _pack_register(self.writer, &state, register_of(record), self.now)
+            else:
+                _pack_versions(self.writer, &state, record)
+
+    def encoded(self):
+        """Return the page. Call this once."""
+        return self.writer.encoded()
 
 
 cdef int _pack_register(PageWriter writer, State *state, Register register, uint64_t now) except -1:

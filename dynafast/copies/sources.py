@@ -14,14 +14,23 @@ from dynafast.client.calls.scan import listed_results
 from dynafast.client.feed import Change, change_of
 from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.scan import RING_SIZE, states_in, unread_error
+from dynafast.client.results import Version
 from dynafast.copies.archive import AFTER_A_GAP, Row
 from dynafast.copies.formats.rows import ITEMS_FORMAT
 from dynafast.copies.jobs import Job, of_source
 from dynafast.copies.pipeline import Page
 from dynafast.copies.states import exported_key
 from dynafast.dynamodb import layout
-from dynafast.errors import BadRequestError, FeedGapError, RefusedError, UnavailableError
-from dynafast.protocol import ATOMIC_PREFIX, FEED_KEYS_MAX, Op, cursor_at, cursor_parts
+from dynafast.errors import (
+    BadRequestError,
+    FeedGapError,
+    OverloadedError,
+    PeerProtocolError,
+    RefusedError,
+    RequestError,
+    UnavailableError,
+)
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, FEED_KEYS_MAX, Op, cursor_at, cursor_parts
 
 
 class StalledError(FeedGapError):
@@ -80,7 +89,10 @@ def _has_quorums(call: Call) -> Generator[Step, Any, bool]:
 
 
 class RowSource:
-    """All keys and items with a prefix, from the scan that every release has. The last page has no cursor.
+    """All keys and items with a prefix. The last page has no cursor.
+
+    They are read with PAGE, as for a backup. That needs current nodes, and may need more replicas than a scan. So once
+    PAGE has failed, the rest is read with SCAN, which every release has. Both take the same cursors.
 
     Args:
         cluster: the field of that name in the status.
@@ -101,6 +113,7 @@ class RowSource:
     ) -> None:
         self._cluster, self._prefix, self._cursor, self._skipped = cluster, prefix, cursor, skipped
         self._has_ended = self._has_gaps = self._is_old = self.lacks_fences = False
+        self._has_pages = True
         self.part = 0.0
 
     def read(self) -> Job[Page[list[Row]] | None]:
@@ -124,6 +137,15 @@ class RowSource:
         return Page(rows, len(rows), size, self._cursor and (AFTER_A_GAP if self._has_gaps else self._cursor))
 
     def _rows(self, call: Call) -> Generator[Step, Any, tuple[list[Row], bytes | None]]:
+        if self._has_pages:
+            try:
+                if (found := (yield from _rows_of_page(call, self._prefix, self._cursor))) is not None:
+                    return found
+            except OverloadedError:  # a scan would cost the node more
+                raise
+            except RequestError:
+                call._renew_limit(None)
+            self._has_pages = False
         if not self._is_old:
             try:
                 return (yield from _rows_with_fences(call, self._prefix, self._cursor))
@@ -134,6 +156,33 @@ class RowSource:
         page, cursor = yield from call.items(self._prefix, self._cursor, r=None, timeout=None, atomic=True)
         self.lacks_fences |= any(key.startswith(ATOMIC_PREFIX) for key, _ in page)
         return [Row(key, found.versions, found.context) for key, found in page], cursor
+
+
+def _rows_of_page(
+    call: Call, prefix: bytes, cursor: bytes | None
+) -> Generator[Step, Any, tuple[list[Row], bytes | None] | None]:
+    """Return the rows of one PAGE, and its cursor. Return None if the node is too old to say what has expired."""
+    match (yield from call.feed_request(Op.PAGE, prefix, cursor, None, False, None)):
+        case {"states": list(states), "cursor": None | bytes() as cursor, "time": int(now)}:
+            try:
+                return [row for key, state in states if (row := _row_of(key, state, now)).versions], cursor
+            except (AttributeError, TypeError, ValueError) as error:
+                raise PeerProtocolError(f"a response to PAGE is malformed: {error}") from error
+    return None
+
+
+def _row_of(key: bytes, state: list[Any], now: int) -> Row:
+    """Return the row for a state of the feed's read, without the versions that have expired by the timestamp *now*."""
+    if key.startswith(ATOMIC_PREFIX):
+        _, value, time, expiry, fence, is_collection = state
+        name = COLLECTION_PREFIX + key.removeprefix(ATOMIC_PREFIX) if is_collection else key
+        is_live = value is not None and not 0 < expiry <= now
+        return Row(name, (Version(0, 0, time, b"", value, expiry),) if is_live else (), None, fence)
+    _, listed, context = state
+    versions = [version for fields in listed if not 0 < (version := Version(*fields)).end <= now]
+    if len(versions) > 1:
+        versions.sort(key=lambda version: (version.time, version.actor, version.counter))
+    return Row(key, tuple(versions), context)
 
 
 def _rows_with_fences(

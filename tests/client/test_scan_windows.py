@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast._ext.data.listing import pack_states
+from dynafast._ext.states import StatePage
 from dynafast.client.feed.scan import Scan
 from dynafast.protocol import cursor_at
 
@@ -10,7 +10,7 @@ CLUSTER = bytes(8)
 
 
 def respond(scan, cursor, load):
-    response = {"page": pack_states([], 0), "states": [], "cursor": cursor, "partitions": 8, "load": load}
+    response = {"page": StatePage().data, "states": [], "cursor": cursor, "partitions": 8, "load": load}
     scan.take(scan.open_windows()[0], [], response, 2)
     return scan.finished()
 

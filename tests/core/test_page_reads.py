@@ -8,9 +8,9 @@ import pytest
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
-from dynafast.core.copies import page_reads
 from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.feed import reads
+from dynafast.core.feed.reads import FeedReads
 from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts
 from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Program
@@ -68,10 +68,10 @@ def test_of_an_expired_lock_a_packed_page_has_only_the_fence():
 def test_equal_replicas_confirm_a_page_without_reading_it():
     stage, client, keys = filled(3)
     stage.rest()
-    with patch.object(page_reads, "pack_states", wraps=page_reads.pack_states) as pack:
+    with patch.object(FeedReads, "read", autospec=True, side_effect=FeedReads.read) as read:
         before = sum(host.node.cluster.replica.records_read for host in stage.hosts)
         assert len(rows_of(pages_of(client, "packed_page"))) == len(keys)
-    assert sum(len(call.args[0]) for call in pack.call_args_list) == len(keys)
+    assert not any(call.args[1] for call in read.call_args_list), "no key needs the feed's read"
     assert sum(host.node.cluster.replica.records_read for host in stage.hosts) - before < 1.5 * len(keys)
 
 
@@ -114,7 +114,7 @@ def test_a_malformed_state_from_an_agreement_counts_as_none(monkeypatch, malform
     client.call(lambda call: call.change(b"lock", "set", b"holder", {}, timeout=None))
     monkeypatch.setattr(reads._Read, "_conclude", lambda *_: False)  # as if the replicas differed
     if malformed is not None:
-        monkeypatch.setattr(reads, "_atomic_state", lambda _register: malformed)
+        monkeypatch.setattr(reads, "atomic_state", lambda _register: malformed)
     states = []
     for host in stage.hosts:
         host.node.runner.component(reads.FeedReads).read([ATOMIC_PREFIX + b"lock"], 2, states.extend)

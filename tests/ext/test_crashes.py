@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dynafast._ext.client.comparison import Comparison, Rule, has_mixed_keys
-from dynafast._ext.data.listing import pack_states
+from dynafast._ext.data.listing import StatePacker
 from dynafast._ext.data.replica import Replica
 from dynafast._ext.data.values import Value, time_left
 from dynafast._ext.dynamodb.values import value_size
@@ -102,9 +102,11 @@ def test_numbers_that_c_would_not_check_are_checked():
 
 
 def test_an_object_key_needs_a_position():
-    assert StatePage(pack_states([(bytes(8) + b"k", RECORD)], 0)).keys() == [b"k"]
+    packer = StatePacker(0)
+    packer.add([(bytes(8) + b"k", RECORD)])
+    assert StatePage(packer.encoded()).keys() == [b"k"]
     with pytest.raises(ValueError, match="object key"):
-        pack_states([(bytes(7), RECORD)], 0)
+        StatePacker(0).add([(bytes(7), RECORD)])
 
 
 def test_a_view_takes_only_peers():

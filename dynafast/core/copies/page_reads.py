@@ -12,13 +12,15 @@ The node that is asked leads the read:
 Nothing that the first two steps have read is ever written, so GC may run meanwhile.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain, islice
 from typing import Any
 
-from dynafast._ext.data.listing import Listing, pack_states
+from dynafast._ext.data.feed import live_states
+from dynafast._ext.data.listing import Listing, StatePacker
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import has_seats, majority, overlapping
 from dynafast._ext.request.view import Peer
@@ -28,7 +30,7 @@ from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandle
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies.standby import Votes
 from dynafast.core.feed.polls import RETRY, FeedPolls
-from dynafast.core.feed.reads import RESPONSE_MS, SIZE_MAX, FeedReads, State, state_of
+from dynafast.core.feed.reads import RESPONSE_MS, SIZE_MAX, FeedReads, State
 from dynafast.core.requests.rights import stored_prefixes
 from dynafast.core.requests.scan import PAGE_NS
 from dynafast.core.requests.selection import Selection, select
@@ -47,6 +49,10 @@ from dynafast.storage.interface import SCAN_SIZE, partition_range
 PAGES_MAX = 16  # PAGE requests that a node leads at once
 MATCHES_MAX = 64  # MATCH requests that a node handles at once
 READS_MAX = 16  # reads for one page, each of `BackgroundRunner.build_count` records
+UNPACKED_READS = 2  # after so many have found states that are not packed, the page ends
+READ_COUNT_MAX = 256  # records that one piece of work reads
+PACKED_COUNT = 512  # that it packs
+UNPACKED_COUNT = 256  # that it turns into states as the feed has them
 COST_SIZE = 4096  # this many bytes of records count as one more record
 
 Steps = Generator[Step, Any, bool]
@@ -104,7 +110,7 @@ class PageReads(RequestHandler):
         return {Op.PAGE: self._on_page, Op.MATCH: self._on_match}
 
     def _on_page(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """PAGE [prefix, cursor, end, packed, relay] -> {"page", "states", "cursor", "partitions", "load"}."""
+        """PAGE [prefix, cursor, end, packed, relay] -> {"page", "states", "cursor", "partitions", "load", "time"}."""
         cluster = self.cluster
         prefix, cursor, end, packed, relay = fields
         is_relayed = connection.role == "peer" and isinstance(relay, list) and len(relay) == 1
@@ -133,10 +139,13 @@ class PageReads(RequestHandler):
     # ---- any seat
 
     def budget(self, *, packed: bool, scale: int = 1) -> _Budget:
-        """Return the limits of one request. States that are not *packed* cost Python code each, so there are fewer."""
+        """Return the limits of one request. States that are not *packed* cost more, so there are fewer."""
         count = scale * max(1, self.runner.build_count)
         return _Budget(
-            self.runner.now_ns + PAGE_NS, READS_MAX * count, READS_MAX * count if packed else count, scale * SIZE_MAX
+            self.runner.now_ns + PAGE_NS,
+            READS_MAX * count,
+            (READS_MAX if packed else UNPACKED_READS) * count,
+            scale * SIZE_MAX,
         )
 
     def is_spent(self, budget: _Budget) -> bool:
@@ -159,7 +168,7 @@ class PageReads(RequestHandler):
         """
         listing, after = extent.listing, extent.after
         while True:
-            count = max(1, min(self.runner.build_count, self.cluster.store.scan_limit))
+            count = max(1, min(self.runner.build_count, READ_COUNT_MAX, self.cluster.store.scan_limit))
             if budget.cost >= budget.rested_at + count:
                 budget.rested_at = budget.cost
                 yield Rest()
@@ -254,17 +263,21 @@ class _Page:
         states = yield from self._resolve(budget.size)
         if not self.extents or (until := self.extents[-1].until) <= after:
             raise UnavailableError(f"too few replicas of partition {partition} responded", {"partition": partition})
-        yield Rest()
-        records = self._confirmed(until)
-        if not self.packed:
-            live = [(key, record) for key, record in records if record.expiry() > now]
-            states = sorted(states + [(key, state_of(key, record, facts.cluster)) for key, record in live])
+        packer = StatePacker(now)
+        for records in self._confirmed(until, PACKED_COUNT if self.packed else UNPACKED_COUNT):
+            yield Rest()
+            if self.packed:
+                packer.add(records)
+            else:
+                states += live_states(records, now, facts.cluster)
+        states.sort()
         return {
-            "page": pack_states(records if self.packed else [], now),
+            "page": packer.encoded(),
             "states": [[key[8:], state] for key, state in states],
             "cursor": None if until == end else cursor_at(facts.cluster, handler.cluster.partition_of(until), until),
             "partitions": facts.partitions,
             "load": round(100 * max(budget.load, len(self.extents) / handler.runner.scan_partitions)),
+            "time": now,
         }
 
     def _read(self, after: bytes, end: bytes, now: int, budget: _Budget) -> Conversation:
@@ -354,13 +367,12 @@ class _Page:
                 break
         return found
 
-    def _confirmed(self, until: bytes) -> list[tuple[bytes, Record]]:
-        records: list[tuple[bytes, Record]] = []
-        for extent in self.extents:
-            records += extent.listing.records.items()
-        if self.unsure or self.extents[-1].listing.last > until:
-            return [pair for pair in records if pair[0] <= until and pair[0] not in self.unsure]
-        return records
+    def _confirmed(self, until: bytes, count: int) -> Iterator[list[tuple[bytes, Record]]]:
+        """Yield the records on which enough seats agree, up to *count* at a time."""
+        are_all = not self.unsure and self.extents[-1].listing.last <= until
+        listed = chain.from_iterable(extent.listing.records.items() for extent in self.extents)
+        while records := list(islice(listed, count)):
+            yield records if are_all else [pair for pair in records if pair[0] <= until and pair[0] not in self.unsure]
 
 
 def _is_bounds(row: object) -> bool:

@@ -17,9 +17,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided, register_of
-from dynafast._ext.data.feed import recalls, register_tag, tag_of
-from dynafast._ext.data.record import Record, seal_context
+from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided
+from dynafast._ext.data.feed import atomic_state, recalls, state_of
+from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import has_seats, majority
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer
@@ -209,7 +209,7 @@ class FeedReads(RequestHandler):
         def settled(index: int, register: Register | None) -> None:
             nonlocal left, size
             if register is not None and size < SIZE_MAX:
-                states[index] = _atomic_state(register)
+                states[index] = atomic_state(register)
                 size += len(register.value or b"")
             left -= 1
             if not left:
@@ -346,14 +346,6 @@ class _Read:
         return has_seats(one.heard.items(), self._quorum, one.hosts, self._replicas)
 
 
-def state_of(key: bytes, record: Record, cluster: bytes) -> State:
-    """Return the state in the record of an object key. Raises CorruptRecordError."""
-    if is_atomic_key(key):
-        return _atomic_state(register_of(record))
-    tag = tag_of(key, record)
-    return [tag, record.shown_at(0), seal_context(record, key[8:], cluster) if tag else None]
-
-
 def _vote(votes: Votes, peer: Peer, seats: int) -> None:
     votes[peer.host] = votes.get(peer.host, 0) | seats
 
@@ -376,10 +368,6 @@ def _confirmations(response: Any, count: int) -> tuple[int, list[list[Any]]]:
 
 def _is_confirmation(row: object) -> bool:
     return type(row) is list and len(row) == 2 and row[0] in range(256) and type(row[1]) in (bool, bytes)
-
-
-def _atomic_state(register: Register) -> State:
-    return [register_tag(register), register.value, register.version, register.end, register.fence, register.collection]
 
 
 def _is_atomic_state(state: object) -> bool:

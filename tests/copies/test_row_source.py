@@ -1,0 +1,87 @@
+"""An export reads the same rows with PAGE as with SCAN, and uses SCAN only where PAGE cannot do."""
+
+from collections import Counter
+
+import pytest
+
+from dynafast._ext.keys import item_key
+from dynafast.copies.sources import RowSource
+from dynafast.core.copies.page_reads import _Page
+from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.scenarios.cluster import ScenarioCluster
+from dynafast.sim.workloads.programs import JobProcess, Program
+
+KEYS = [b"key-%d" % number for number in range(40)]
+
+
+def filled(**options):
+    cluster = ScenarioCluster(nodes=3, build_count=2, **options)
+    cluster.begin()
+    Program(cluster.sim, "client").call(lambda call: call.put_many([(key, b"v") for key in KEYS], {}))
+    cluster.rest()
+    return cluster
+
+
+def read(cluster, monkeypatch, *, prefix=b"", scans_from=None):
+    """Return all rows, and how many requests of each kind they took. It scans from the page *scans_from* on."""
+    ops, rows = Counter(), []
+
+    def job():
+        pages = 0
+        while True:
+            source._has_pages &= pages != scans_from
+            if (page := (yield from source.read())) is None:
+                return
+            rows.extend(page.content)
+            pages += 1
+
+    status = cluster.ok(cluster.sim.running[0], Op.STATUS, None)
+    source = RowSource(status["cluster"], prefix)
+    with monkeypatch.context() as patched:
+        patched.setattr(Program, "sending", lambda _program, request, _address: ops.update([request.op]))
+        assert JobProcess(job(), cluster.sim, cluster.sim).wait("test").error is None
+    return sorted(rows), ops
+
+
+def test_pages_and_scans_yield_the_same_rows_and_share_their_cursors(monkeypatch):
+    cluster = filled()
+    host = cluster.hosts[0]
+    for value, options in ((b"first", {}), (b"expires", {"ttl": 500}), (b"lasts", {"ttl": 3_600_000})):
+        cluster.put(host, b"siblings", value, w=3, **options)
+    cluster.put(host, b"expired", b"v", w=3, ttl=500)
+    cluster.put(host, b"deleted", None, cluster.put(host, b"deleted", b"v", w=3), w=3)
+    cluster.put(host, item_key(b"cart", b"item"), b"v", w=3)
+    for key, options in ((b"lock", {"fence": 7}), (b"lease", {"ttl": 500, "fence": 8})):
+        assert cluster.change(host, key, "set", b"v", **options)[0] == Op.OK
+    cluster.wait(1)
+    rows, ops = read(cluster, monkeypatch)
+    found = {row.key: ([version.value for version in row.versions], row.fence) for row in rows}
+    assert found == {
+        **{key: ([b"v"], 0) for key in (*KEYS, item_key(b"cart", b"item"))},
+        b"siblings": ([b"first", b"lasts"], 0),
+        ATOMIC_PREFIX + b"lock": ([b"v"], 7),
+    }
+    assert ops[Op.PAGE] > 3
+    assert ops[Op.SCAN] == ops[Op.STATES] == 0
+    for scans_from in (0, 1, 2):
+        assert read(cluster, monkeypatch, scans_from=scans_from)[0] == rows
+    assert read(cluster, monkeypatch, prefix=b"key-1")[0] == [row for row in rows if row.key.startswith(b"key-1")]
+
+
+@pytest.mark.parametrize(("w", "scans"), [(1, True), (2, False)])
+def test_an_export_needs_only_a_majority_whatever_the_write_quorum(monkeypatch, w, scans):
+    cluster = filled(w=w)
+    cluster.take_down(cluster.hosts[2])
+    rows, ops = read(cluster, monkeypatch)
+    assert [row.key for row in rows] == sorted(KEYS)
+    assert bool(ops[Op.SCAN]) is scans
+
+
+def test_a_node_that_does_not_tell_its_time_is_scanned(monkeypatch):
+    def without_time(page, relayed):
+        return {name: value for name, value in (yield from response(page, relayed)).items() if name != "time"}
+
+    response, cluster = _Page.response, filled()
+    monkeypatch.setattr(_Page, "response", without_time)
+    rows, ops = read(cluster, monkeypatch)
+    assert ([row.key for row in rows], ops[Op.PAGE]) == (sorted(KEYS), 1)
