@@ -7,21 +7,22 @@ May not: check the GC epoch or the mode of the partition. `dynafast.core.transfe
 """
 
 from dynafast.errors import CorruptRecordError, PeerProtocolError
+from dynafast.storage.interface import SCAN_SIZE
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t
-from libc.string cimport memset
 
 from dynafast._ext.bugs cimport injected, wrong
+from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.codec cimport Buffer, Cursor, put_bytes, read_bytes
-from dynafast._ext.data.record cimport HINTS_MAX, Local, Record, decode_record
+from dynafast._ext.data.record cimport HINTS_MAX, Record, decode_record
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
 
 cdef enum:
     HINT_COUNT_AT = 24              # in the private part of a stored record; the ids of the hints' targets follow
-    SLICE_BYTES = 128 * 1024        # of a page that one call merges, apart from the record that exceeds them
+    COST_SIZE = 512                 # so many bytes of a page count as one record in the limit of a merge
     SCANS_MAX = 3                   # of the receiver's own records in one call
 
 
@@ -63,8 +64,9 @@ cdef class PageReader:
         limit = min(limit, self.replica.disk.scan_limit)
         cdef list found = self.replica.stored(self.partition, self.start, self.end, limit)
         cdef bytes key
-        cdef Py_ssize_t private
+        cdef Py_ssize_t private, size = 0
         for key, value in found:
+            size += SEAL_BYTES + PyBytes_GET_SIZE(value) if isinstance(value, bytes) else SCAN_SIZE
             private = _private_size(value)
             if private < 0:
                 self.replica.note_corrupt(key)
@@ -74,7 +76,7 @@ cdef class PageReader:
                 put_bytes(self.out, PyBytes_AS_STRING(value) + private, PyBytes_GET_SIZE(value) - private)
             self.last = key
         self.count += len(found)
-        self.over = not found
+        self.over = len(found) < limit and size < SCAN_SIZE
         if found:
             self.start = self.last + b"\0"
 
@@ -124,7 +126,7 @@ cdef class PageMerger:
         return self.offset == len(self.page)
 
     def merge(self, int limit):
-        """Merge up to *limit* more records, as `Replica.merge` would.
+        """Merge up to *limit* more records, or fewer large ones, as `Replica.merge` would.
 
         Raises:
             PeerProtocolError: the page is malformed.
@@ -143,7 +145,7 @@ cdef class PageMerger:
         for key, record, _ in items:
             if record is None:
                 self.corrupt.append(key)
-            elif key not in held:
+            elif not held or key not in held:
                 if record.entry_count and not self.replica.is_over(record):
                     fresh.append((key, record))
             elif held[key]:
@@ -171,7 +173,7 @@ cdef class PageMerger:
         cdef list items = []
         cdef Cursor c
         c.at, c.end = begin + self.offset, begin + PyBytes_GET_SIZE(self.page)
-        while c.at < c.end and len(items) < limit and c.at - begin - self.offset < SLICE_BYTES:
+        while c.at < c.end and len(items) < limit and (c.at - begin - self.offset) // COST_SIZE < limit:
             if not read_bytes(&c, &key_at, &key_size) or not read_bytes(&c, &data_at, &data_size):
                 raise PeerProtocolError("a page must be byte strings: alternating object keys and records")
             key = PyBytes_FromStringAndSize(<const char *>key_at, key_size)
@@ -205,13 +207,10 @@ cdef class PageMerger:
 
     cdef int insert(self, list fresh) except -1:
         """Write ``(key, record)`` of keys that this node does not have, all in one batch."""
-        cdef Record record, nothing = Record.__new__(Record)
-        cdef Local local
+        cdef Record record
         cdef bytes key
-        memset(&local, 0, sizeof(Local))
         for key, record in fresh:
-            self.replica.keep(key, nothing, record, &local, 0, True)
-            self.replica.hot.forget(key)    # a stream must not push what clients read out of the cache
+            self.replica.stage_new(key, record)
         try:
             self.replica.disk.commit()
         except BaseException:

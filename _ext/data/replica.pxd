@@ -26,6 +26,7 @@ cdef class Replica(Records):
     cdef int keep(
         self, bytes object_key, Record held, Record record, Local *local, uint64_t target, bint stage
     ) except -1
+    cdef int stage_new(self, bytes object_key, Record record) except -1
     cdef int undo(self, bytes object_key) except -1
     cdef int log(self, bytes object_key, Record held, Record record) except -1
     cdef bint is_over(self, Record record) noexcept

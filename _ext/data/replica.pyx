@@ -185,6 +185,22 @@ cdef class Replica(Records):
         self.remember(object_key, record, local, data, SEAL_BYTES if stage else 0)
         return stage
 
+    cdef int stage_new(self, bytes object_key, Record record) except -1:
+        """Stage a streamed record under a key that the store does not have. If it refuses the `commit`, call `undo`.
+
+        Unlike `keep`, this leaves the cache to what clients read, and adds nothing to the change feed.
+        """
+        cdef Local local
+        local.actor = local.boot = local.counter = local.hint_count = 0
+        sealed = self.sealed(object_key, record, &local)
+        self.log(object_key, self.nothing, record)
+        self.staged[object_key] = sealed
+        if self.corrupt_keys:
+            self.corrupt_keys.discard(object_key)
+        if is_atomic(object_key):
+            self.unsynced[object_key] = self.disk.sequence + 1
+        return self.hot.forget(object_key)  # a read in flight may have found nothing
+
     cdef int undo(self, bytes object_key) except -1:
         """Forget a staged write that the store refused. The store has told the journal, which restores the tree."""
         return self.hot.forget(object_key)
@@ -263,12 +279,14 @@ cdef class Replica(Records):
     def take_modes(self, modes, seats=None):
         """Apply what `put_mode` has written, ``{partition: mode}``, and new *seats* (as for `start`) if given."""
         cdef Py_ssize_t partition
+        cdef bytes before, after
         for partition, mode in modes.items():
             self.given[partition] = mode
         changed = set(modes)
         if seats is not None:
-            changed.update(p for p in range(self.partitions) if self.own[p] != seats[p])
+            before, after = bytes(self.own), bytes(seats)
             self.own[:] = seats
+            changed.update([partition for partition in range(self.partitions) if before[partition] != after[partition]])
         for partition in sorted(changed):
             self._settle_mode(partition)
 

@@ -30,7 +30,8 @@ from dynafast.storage.interface import partition_range
 
 PAGE_BYTES = 256 * 1024  # a page ends with the read that reaches this size,
 PAGE_READS = 4  # or after this many reads of `BackgroundRunner.build_count` records
-MERGE_COST = 4  # merging a record takes about as long as reading this many
+READ_MAX = 256  # records in one piece
+MERGE_MAX = 128  # likewise; merging a record takes about twice as long as reading it
 THROTTLED_NS = 250_000_000  # between two slices while compaction is behind
 
 
@@ -72,7 +73,7 @@ class StreamServer(RequestHandler):
         runner = self.runner
         if self.cluster.replica.mode(partition) == MODE_NONE:
             raise RefusedError("this node has no data for the partition", code="no-seat")
-        reader.read(runner.admission.piece_size(runner.build_count))
+        reader.read(min(runner.admission.piece_size(runner.build_count), READ_MAX))
         if not reader.over and reader.size < PAGE_BYTES and reader.count < PAGE_READS * runner.build_count:
             runner.respond_later(connection, id, partial(self._read, connection, id, partition, reader, epoch))
             return
@@ -106,7 +107,7 @@ def stream(
             if epoch < replica.epoch:
                 break
             with unlogged(replica):  # a stream brings no news, and consumers of the feed would read it all again
-                merger.merge(max(1, runner.admission.piece_size(runner.build_count) // MERGE_COST))
+                merger.merge(max(1, min(runner.admission.piece_size(runner.build_count // 2), MERGE_MAX)))
         for key in (*corrupt, *merger.corrupt):  # comparing replicas repairs them
             runner.trace("transfer.skipped", key=key[:72], source=peer.name)
         passed.merged += merger.merged
