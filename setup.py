@@ -58,10 +58,11 @@ LOG_EVERY_S = 30
 LEVELS = {
     "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
     "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "shared", "values"}  # loops over bytes
+    | {"seat_rows"}  # loops over all seats of a node, for each handover
     | {"homes", "put", "replication", "routing"}  # the coordinator's side of a write
     | {"counting", "get", "records", "table"}  # and of a read
     | {"coordinator", "reactor", "view"},  # every request passes through these
-    "-Og": {"bugs", "gc", "hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
+    "-Og": {"bugs", "hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
 # `dynafast bench` does not run there.

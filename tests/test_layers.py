@@ -34,6 +34,7 @@ REPLICA = [
     "records",
     "pieces",
     "journal",
+    "due",
     "index",
     "hints",
     "trees",
@@ -59,7 +60,19 @@ NATIVE_ROOMS = {
         "limiter",
         "comparison",
     ],
-    "data": ["record", "change", "atomic", "encoded", "values", "cache", "merkle", "placement", "ring", *REPLICA],
+    "data": [
+        "record",
+        "change",
+        "atomic",
+        "encoded",
+        "values",
+        "cache",
+        "merkle",
+        "placement",
+        "ring",
+        "seat_rows",
+        *REPLICA,
+    ],
     "wire": ["commands", "connection", "resp"],
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }
@@ -77,7 +90,7 @@ NATIVE_SIM = ["sim/timeline", "sim/wires"]
 ALLOWED = frozenset(
     """
     abc array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib heapq
-    ipaddress math re struct typing xxhash
+    ipaddress itertools math re struct typing xxhash
     """.split()  # noqa: SIM905
 )
 ALLOWED_C = frozenset(

@@ -28,6 +28,7 @@ from dynafast._ext.xxh3 cimport hash_bytes
 cdef enum:
     READ_BYTES_MAX = 4 << 20        # of values, after which a call reads no more
     BUILD_COST_SIZE = 4096          # so many bytes of values count as one more record in the budget of `build`
+    SCAN_COST = 48                  # and each scan as so many, with the write that may follow it
     EXCLUDE_MAX = 4096              # records that `exclude` reads
     CHECKPOINT_BYTES_MAX = 1 << 20  # after which a batch takes no more trees
 
@@ -348,15 +349,26 @@ cdef class Trees:
             partition = self.unbuilt[0]
             try:
                 if self.records.modes[partition] == NONE:
-                    budget -= 1 + self._clean(partition, min(budget, CHUNK))
+                    budget -= SCAN_COST + self._clean(partition, min(budget, CHUNK))
                 elif self.cursors[partition] is not None:
-                    budget -= 1 + self._build(partition, min(budget, CHUNK))
+                    budget -= SCAN_COST + self._build(partition, min(budget, CHUNK))
                 else:
                     self._next_unbuilt()
             except CorruptRecordError:
                 self.records.corrupt_partitions.add(partition)
                 self._next_unbuilt()
         return bool(self.unbuilt)
+
+    def complete_empty(self, list partitions not None):
+        """Finish the new trees of *partitions*, which the caller has found to be empty in this turn."""
+        cdef list new = [partition for partition in partitions if self.cursors[partition] == b""]
+        batch = Batch()
+        for partition in new:
+            self.journal.put_checkpoint(batch, partition, True)
+        if new:
+            self.journal.write(batch, self.journal.pending.size)
+        for partition in new:
+            self.cursors[partition] = None
 
     def _next_unbuilt(self):
         self.unbuilt.popleft()

@@ -39,6 +39,7 @@ from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.join_server import JoinServer
 from dynafast.core.membership.leave import Leave
 from dynafast.core.membership.member_changes import MemberChanges
+from dynafast.core.membership.view_refresh import ViewRefresh
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.script_cache import ScriptCache
 from dynafast.core.redis.shutdown import RedisShutdown
@@ -75,6 +76,7 @@ COMPONENTS: tuple[type[Component], ...] = (
     Handover,
     Availability,
     Gossip,
+    ViewRefresh,
     JoinServer,
     SyncServer,
     StreamServer,

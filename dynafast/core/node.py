@@ -63,6 +63,7 @@ from dynafast.protocol import Op, Status
 from dynafast.storage.interface import READ_MAX, Store
 
 BUILD_COUNT = 512
+PARTITION_COST = 64  # refreshing or handing over a partition takes about as long as reading this many records
 GAP_MS = 1  # between two pieces of long work, so that no request waits for several of them
 
 
@@ -146,6 +147,7 @@ class Node:
             ),
             clock=clock,
             placing=placing,
+            group_size=max(1, build_count // PARTITION_COST),
             after_sync=lambda done: self.coordinator.after_sync(done),
             trace=trace,
             observer=self,

@@ -136,6 +136,8 @@ class Simulation(SimulatedCluster):
                 return f"{host.name} is {node.cluster.own.status.value}"
             if len(node.cluster.linked_peers()) < len(self.hosts) - 1:
                 return f"{host.name} is not linked to all others"
+            if not node.cluster.is_current:
+                return f"the view of {host.name} lags behind its entries"
             if self._resets_clocks and not node.cluster.clock.verified:
                 return f"the clock of {host.name} is not verified"
         try:

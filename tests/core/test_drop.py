@@ -204,7 +204,7 @@ def test_everything_comes_to_rest_after_a_join_and_nothing_is_asked_any_more() -
     assert not {Op.GIVE, Op.CLAIM, Op.READ, Op.MERGE, Op.TREE} & set(calls)
 
 
-def test_partitions_with_different_owners_go_in_one_batch(monkeypatch):
+def test_partitions_with_different_owners_go_in_full_groups(monkeypatch):
     """Each batch is a new version of the node's entry, which every member must learn."""
     cluster = Cluster(3, partitions=64)
     node = cluster.members[0].node
@@ -217,5 +217,6 @@ def test_partitions_with_different_owners_go_in_one_batch(monkeypatch):
         cluster.run_until(lambda: cluster.now_ns > until_ns)
         version = node.cluster.own.version
     assert len({frozenset(node.cluster.seats.holders(partition)) for partition in dropping._due}) > 2
+    groups = -(-len(dropping._due) // node.cluster.group_size)
     cluster.run_until(lambda: not dropping._due)
-    assert node.cluster.own.version == version + 1
+    assert node.cluster.own.version == version + groups

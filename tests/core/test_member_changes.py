@@ -100,7 +100,7 @@ def test_a_node_leaves_though_its_entry_has_a_seat_that_another_node_has_claimed
     known = leaver.node.cluster
     partition = next(p for p in range(known.facts.partitions) if not known.seats.serves(known.own.id, p))
     k = known.seats.owners[partition][0].k
-    known.change_own(Batch(), seats=[*known.own_seats(), Seat(partition, 0, k - 1)])
+    known.change_own(Batch(), taken=[Seat(partition, 0, k - 1)])
     assert ask(cluster, 0, Op.LEAVE, "n3")[0] == Op.OK
     cluster.run_until(lambda: leaver.node.ended == "left", limit_ms=60_000)
 
@@ -349,6 +349,7 @@ def test_a_removal_that_would_lose_partitions_lists_them_and_needs_consent() -> 
     assert ask(cluster, 0, Op.REMOVE, "n3", True)[0] == Op.OK
     assert ask(cluster, 0, Op.REMOVE, "n2", True)[0] == Op.OK
     node = cluster.members[0].node
+    node.cluster.refresh_all()
     left = [p for p in range(16) if set(node.cluster.seats.holders(p)) == {cluster.members[1].node.cluster.own.id}]
     assert left
     refused = ask(cluster, 0, Op.REMOVE, "n1", False)

@@ -196,7 +196,7 @@ def test_a_repeat_for_seats_alone_is_no_fallback_when_the_seat_moves_on_meanwhil
     cluster.hold(third, first)
     client = pipe(first)
     client.send([Op.PUT, 9, b"k", b"v", None, W1, repeated(sent(first, w=1, dw=2, sloppy=False))])
-    first.node.cluster.change_own(Batch(), seats=[])
+    first.node.cluster.change_own(Batch(), dropped=first.node.cluster.own_seats())
     cluster.release(third, first)
     for _ in range(5):
         cluster.step()

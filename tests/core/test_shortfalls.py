@@ -36,7 +36,8 @@ def on_hosts(*hosts: str) -> Cluster:
 def with_seats_on_their_way() -> Cluster:
     """Start five nodes of which one serves nothing at the moment."""
     cluster = Cluster(5)
-    cluster.members[4].node.cluster.change_own(Batch(), seats=[])
+    state = cluster.members[4].node.cluster
+    state.change_own(Batch(), dropped=state.own_seats())
     return cluster
 
 

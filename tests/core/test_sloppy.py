@@ -133,7 +133,7 @@ def test_dw_counts_seats_while_one_is_on_its_way() -> None:
     first, _, third = holders(cluster, b"k")
     partition = third.node.cluster.partition_of(KEY)
     third.node.cluster.change_own(
-        Batch(), seats=[seat for seat in third.node.cluster.own_seats() if seat.partition != partition]
+        Batch(), dropped=[seat for seat in third.node.cluster.own_seats() if seat.partition == partition]
     )
     cluster.run_until(lambda: len(first.node.cluster.seats.owners[partition]) == 2)
     for name in ("dw", "w"):

@@ -26,6 +26,8 @@ def test_a_node_joins_a_cluster_with_data_while_writes_go_on(count: int) -> None
     assert not load.failed
     assert joiner.node.cluster.own_seats()
     check_one_owner(cluster)
+    check_nothing_lost(cluster, load, copies=min(2, count))
+    run_ms(cluster, 5_000)  # a coordinator that has not heard of the new node leaves that copy to anti-entropy
     check_nothing_lost(cluster, load)
     check_nothing_left_over(cluster)
 

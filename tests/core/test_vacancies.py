@@ -69,8 +69,8 @@ def test_a_seat_that_changes_hands_gets_a_fallback_only_while_a_member_is_down(i
     cluster = Cluster(5)
     first, second, giver = holders(cluster, b"k")
     partition = partition_at(position_of(b"k"), cluster.facts.partitions)
-    kept = [seat for seat in giver.node.cluster.own_seats() if seat.partition != partition]
-    giver.node.cluster.change_own(Batch(), seats=kept)
+    dropped = [seat for seat in giver.node.cluster.own_seats() if seat.partition == partition]
+    giver.node.cluster.change_own(Batch(), dropped=dropped)
     cluster.run_until(lambda: all(len(one.node.cluster.view.holders[partition]) == 2 for one in (first, second)))
     if not is_healthy:
         cluster.kill(giver)

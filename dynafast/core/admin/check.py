@@ -43,6 +43,7 @@ class Check:
         self.unreachable: set[str] = set()  # names of the nodes that did not respond
         self.hints = 0  # how many hints wait, on all members together
         self._awaited = 0
+        self._knew_targets = False  # whether the view was current when the pass began
         self._failed: set[str] = set()
         self._counted = 0
         self._seen: dict[int, list[tuple[int | None, int]]] = {}  # partition -> the root and seats of each target
@@ -66,7 +67,7 @@ class Check:
     def ask(self) -> None:
         """Ask every member for its hints, and every target for the roots of the partitions that are not clean yet."""
         cluster = self.cluster
-        self.next_ns = 0
+        self.next_ns, self._knew_targets = 0, cluster.is_current
         self._seen, self._failed, self._counted = {}, set(), 0
         by_target: dict[bytes, list[int]] = {}
         for partition in sorted(self.unclean):
@@ -131,7 +132,7 @@ class Check:
         for partition in sorted(self.unclean):
             responses = self._seen.get(partition, [])
             roots = {root for root, _ in responses}
-            if not all(seats for _, seats in responses) or len(roots) > 1 or None in roots:
+            if not (self._knew_targets and all(seats for _, seats in responses)) or len(roots) > 1 or None in roots:
                 self.divergent.add(partition)
             elif len(responses) == len(self.cluster.targets(partition)):
                 self.unclean.discard(partition)

@@ -7,10 +7,12 @@ names, addresses and seats from the member entries. What STATUS shows only of th
 
 from collections import Counter
 from collections.abc import Mapping
+from itertools import chain
 from typing import Any
 
 from xxhash import xxh3_64_intdigest
 
+from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.seats import SEAT_SIZE
@@ -34,8 +36,8 @@ class StatusReports(RequestHandler):
     """Handles STATUS and RING."""
 
     _table: dict[str, object] | None = None  # the response to RING without the nodes; None after a change
-    _first: dict[bytes, int] | None = None  # node -> of how many partitions it is the first holder; None after a change
-    _stored: Counter[bytes]  # node -> how many partitions it serves; computed together with `_first`
+    _first: Counter[Peer] | None = None  # of how many partitions each node is the first holder; None after a change
+    _stored: Counter[Peer]  # how many partitions each serves; computed together with `_first`
 
     def ops(self) -> Ops:
         """See `Component`."""
@@ -77,22 +79,22 @@ class StatusReports(RequestHandler):
         """Return which nodes serve each partition, for clients that send requests directly to a replica."""
         cluster, facts = self.cluster, self.cluster.facts
         members = cluster.members()
-        index = {entry.id: number for number, entry in enumerate(members)}
-        table = bytearray()
-        for holders in cluster.view.holders:
-            row = [index[peer.id] for peer in holders][: facts.replicas]
-            row += [NO_NODE] * (facts.replicas - len(row))
-            table += b"".join(number.to_bytes(2, "big") for number in row)
+        index = {cluster.peers[entry.id]: number.to_bytes(2, "big") for number, entry in enumerate(members)}
+        nobody = NO_NODE.to_bytes(2, "big")
+        rows = {}  # few partitions differ in their holders. A stale one may name a former member
+        for holders in set(cluster.view.holders):
+            rows[holders] = b"".join([index[peer] for peer in holders if peer in index] + [nobody] * facts.replicas)
+        table = b"".join([rows[holders][: 2 * facts.replicas] for holders in cluster.view.holders])
         addresses = "".join(f"{entry.id.hex()}={entry.address};" for entry in members)
         self._table = {
             "cluster": facts.cluster,
-            "version": xxh3_64_intdigest(bytes(table) + addresses.encode()),
+            "version": xxh3_64_intdigest(table + addresses.encode()),
             "partitions": facts.partitions,
             "replicas": facts.replicas,
             "r": facts.read_quorum,
             "w": facts.write_quorum,
             "hash": HASH_NAME,
-            "table": bytes(table),
+            "table": table,
         }
         return self._table
 
@@ -154,8 +156,8 @@ class StatusReports(RequestHandler):
     def _members(self) -> list[dict[str, object]]:
         cluster = self.cluster
         if self._first is None:
-            self._first = Counter(holders[0].id for holders in cluster.view.holders if holders)
-            self._stored = Counter(peer.id for holders in cluster.view.holders for peer in holders)
+            self._first = Counter([holders[0] for holders in cluster.view.holders if holders])
+            self._stored = Counter(chain.from_iterable(cluster.view.holders))
         first, health = self._first, self.runner.component(HealthMonitor)
         irreplaceable = self.runner.component(MemberChanges).irreplaceable()
         members: list[dict[str, object]] = []
@@ -174,8 +176,8 @@ class StatusReports(RequestHandler):
                     "weight": shown.weight,
                     "zone": shown.zone,
                     "host": shown.host,
-                    "partitions": first.get(id, 0) if alive else None,
-                    "stored_partitions": self._stored[id] if alive else None,
+                    "partitions": first[cluster.peers[id]] if alive else None,
+                    "stored_partitions": self._stored[cluster.peers[id]] if alive else None,
                     "seats": len(shown.seats) // SEAT_SIZE if alive else None,
                     "keys": report.keys if alive else None,
                     "bytes": report.bytes if alive else None,

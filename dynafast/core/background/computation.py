@@ -46,6 +46,10 @@ class Computations:
             raise RefusedError("this node is busy with other long computations: try again later", code="overloaded")
         self._waiting.append(Computation(run, done))
 
+    def add_first(self, run: Callable[[], _R], done: Callable[[_R], None]) -> None:
+        """Do as `add`, but ahead of all that wait, and however many do. The caller may have only one at a time."""
+        self._waiting.appendleft(Computation(run, done))
+
     def take(self) -> Computation | None:
         """Remove and return the next computation; None if none waits."""
         return self._waiting.popleft() if self._waiting else None

@@ -25,10 +25,10 @@ from dynafast.protocol import Op
 Handler = Callable[[Connection, int, list[Any]], None]
 Ops = Mapping[Op, Handler]
 
-# Requests that peers send for their background work. Those that only read wait for admission. The others run at once,
+# Requests that peers send for their background work. Those that can wait do so for admission. The others run at once,
 # and their time is charged afterwards (`Admission.absorb`).
-BULK_READS = frozenset({Op.KEYS, Op.READ})
-BULK_OTHERS = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES})
+ADMITTED = frozenset({Op.KEYS, Op.READ, Op.GIVE})
+ABSORBED = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES, Op.CLAIM, Op.GOSSIP})
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
 
 _T = TypeVar("_T", bound="Component")
@@ -97,12 +97,12 @@ class BackgroundRunner:
                 if component.urgent:
                     self._urgent_ticks.append(component.tick)
             for op, handler in component.ops().items():
-                bulk = op in BULK_READS or op in BULK_OTHERS
+                bulk = op in ADMITTED or op in ABSORBED
                 self._handlers[op] = partial(self._handle_bulk, op, handler) if bulk else handler
 
     def _handle_bulk(self, op: Op, handler: Handler, connection: Connection, id: int, fields: list[Any]) -> None:
         piece = partial(handler, connection, id, fields)
-        if op in BULK_OTHERS:
+        if op in ABSORBED:
             self.admission.absorb(piece)
         elif self._can_queue(connection, id):
             self.admission.run(partial(self._handle, connection, id, piece), awaited=True)

@@ -12,12 +12,14 @@ import struct
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
+from dynafast._ext.data.seat_rows import difference, rows_of, union
 from dynafast.core.cluster.entries import Entry
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Status, is_uint
 
 _SEAT = struct.Struct(">IBI")
 _GIVEN = 0x80  # bit in the byte of the seat's number: the seat was given away, and not yet seen to be taken
+
 
 SEAT_SIZE = _SEAT.size
 VACANT_K = 1 << 16  # more than the hand-overs that a seat can have had without any remaining node knowing
@@ -48,43 +50,37 @@ def pack(seats: Iterable[Seat], given: Iterable[Seat] = ()) -> bytes:
     return b"".join(_SEAT.pack(*seat) for seat in sorted(listed))
 
 
+def repack(data: bytes, before: bytes, after: bytes) -> bytes:
+    """Return *data* with the seats of *after* in the place of those of *before*. All are bytes of `pack`."""
+    return union(difference(data, before), after)
+
+
 def _check_size(data: bytes) -> None:
     if len(data) % SEAT_SIZE:
         raise PeerProtocolError(f"packed seats of {len(data)} bytes, not a multiple of {SEAT_SIZE}")
 
 
 def unpack(data: bytes, *, partitions: int, replicas: int) -> list[Seat]:
-    """Return the seats in the bytes of `pack` that the node serves. Raises PeerProtocolError as `unpack_all`."""
-    return unpack_all(data, partitions=partitions, replicas=replicas)[0]
-
-
-def unpack_all(data: bytes, *, partitions: int, replicas: int) -> tuple[list[Seat], list[Seat]]:
-    """Return the seats in the bytes of `pack`: those that the node serves, and those that it has given away.
+    """Return the seats in the bytes of `pack` that the node serves.
 
     Raises:
         PeerProtocolError: the length is wrong, or the cluster has no such seat.
     """
-    _check_size(data)
-    served: list[Seat] = []
-    given: list[Seat] = []
-    for partition, number, k in _SEAT.iter_unpack(data):
-        seat = number & ~_GIVEN
-        if partition >= partitions or seat >= replicas:
-            raise PeerProtocolError("packed seats name a seat that the cluster does not have")
-        (given if number & _GIVEN else served).append(Seat(partition, seat, k))
-    return served, given
+    _check_rows(data, partitions, replicas)
+    return [Seat(*row) for row in _SEAT.iter_unpack(data) if row[1] < _GIVEN]
 
 
-def _rows(data: bytes) -> frozenset[bytes]:
-    """Return the bytes of each seat in the bytes of `pack`. Raises PeerProtocolError: the length is wrong."""
+def _check_rows(data: bytes, partitions: int, replicas: int) -> None:
     _check_size(data)
-    return frozenset([data[at : at + SEAT_SIZE] for at in range(0, len(data), SEAT_SIZE)])
+    if any(partition >= partitions or number & ~_GIVEN >= replicas for partition, number, _ in _SEAT.iter_unpack(data)):
+        raise PeerProtocolError("packed seats name a seat that the cluster does not have")
 
 
 class SeatMap:
     """The owner of every seat, according to the member entries: the highest k wins, then the smaller node id.
 
-    The map is updated entry by entry, since most news concerns only a few partitions.
+    `update` takes in the entries, and `settle` then finds the owners of one partition. Until it does, the map shows
+    that partition as it was before.
     """
 
     def __init__(self, entries: Iterable[Entry] = (), *, partitions: int, replicas: int) -> None:
@@ -93,23 +89,19 @@ class SeatMap:
         self.lost: dict[int, dict[int, int]] = {}  # partition -> seat -> k: seats whose last owner was removed
         self.moving: dict[int, dict[int, Owner]] = {}  # partition -> seat -> giver: given away, not seen to be taken
         self._packed: dict[bytes, tuple[bytes, bool]] = {}  # node -> (seats of its entry, whether it was removed)
-        self._rows: dict[bytes, frozenset[bytes]] = {}  # node -> the same seats, one by one
-        # For each partition: node -> (seat, k, whether it was given away).
-        self._of: list[dict[bytes, set[tuple[int, int, bool]]]] = [{} for _ in range(partitions)]
-        self.update(entries)
+        self._naming: list[set[bytes]] = [set() for _ in range(partitions)]  # the nodes whose entries may name each
+        self._last_owners: dict[tuple[int, int], bytes] = {}  # (partition, seat) -> the removed node that had it
+        for partition in self.update(entries):
+            self.settle(partition)
 
     def check(self, entry: Entry) -> None:
         """Raise PeerProtocolError if the entry names a seat that the cluster does not have."""
-        if self._packed.get(entry.id, (b"", False))[0] != entry.seats:
-            self._unpacked(_rows(entry.seats) - self._rows.get(entry.id, frozenset()))
-
-    def _unpacked(self, rows: Iterable[bytes]) -> list[tuple[int, int, int, bool]]:
-        """Return (partition, seat, k, whether the seat was given away) of each row. Raises PeerProtocolError."""
-        served, given = unpack_all(b"".join(rows), partitions=self.partitions, replicas=self.replicas)
-        return [*((*seat, False) for seat in served), *((*seat, True) for seat in given)]
+        _check_size(entry.seats)
+        known, _ = self._packed.get(entry.id, (b"", False))
+        _check_rows(difference(entry.seats, known), self.partitions, self.replicas)
 
     def update(self, entries: Iterable[Entry]) -> set[int]:
-        """Take in *entries*, those of removed nodes too. Return the partitions in which anything changed.
+        """Take in *entries*, those of removed nodes too. Return the partitions that must be settled again.
 
         Raises:
             PeerProtocolError: an entry names a seat that the cluster does not have.
@@ -121,29 +113,22 @@ class SeatMap:
             before = self._packed.get(entry.id, (b"", removed))
             if before == (seats, removed):
                 continue
-            old, new = self._rows.get(entry.id, frozenset()), _rows(seats)
-            gone = self._unpacked(old - new)
-            fresh = self._unpacked(new - old)
-            self._packed[entry.id], self._rows[entry.id] = (seats, removed), new
-            for partition, seat, k, given in gone:
-                of = self._of[partition]
-                of[entry.id].discard((seat, k, given))
-                if not of[entry.id]:
-                    del of[entry.id]
-            for partition, seat, k, given in fresh:
-                self._of[partition].setdefault(entry.id, set()).add((seat, k, given))
-            changed.update(row[0] for row in (*gone, *fresh))
-            if before[1] != removed:
-                changed.update(row[0] for row in self._unpacked(new))
-        for partition in sorted(changed):
-            self._settle(partition)
+            self.check(entry)
+            fresh, gone = difference(seats, before[0]), difference(before[0], seats)
+            self._packed[entry.id] = (union(seats, b""), removed)  # in ascending order, whoever has packed them
+            for partition, _, _ in _SEAT.iter_unpack(fresh):
+                self._naming[partition].add(entry.id)
+            rows = gone + (fresh if before[1] == removed else seats)
+            changed.update([partition for partition, _, _ in _SEAT.iter_unpack(rows)])
         return changed
 
-    def _settle(self, partition: int) -> None:
+    def settle(self, partition: int) -> None:
         """Find the owner of each seat of *partition* from what the entries say."""
         best: dict[int, tuple[int, bool, bytes]] = {}  # seat -> (k, served, node)
-        for node, seats in self._of[partition].items():
-            for seat, k, away in seats:
+        for node in sorted(self._naming[partition]):
+            if not (rows := rows_of(self._packed[node][0], partition)):
+                self._naming[partition].remove(node)
+            for seat, k, away in rows:
                 known = best.get(seat)
                 if known is None or (k, not away, known[2]) > (known[0], known[1], node):
                     best[seat] = (k, not away, node)
@@ -152,7 +137,7 @@ class SeatMap:
         moving: dict[int, Owner] = {}
         for seat, (k, served, node) in sorted(best.items()):
             if self._packed[node][1]:
-                lost[seat] = k
+                lost[seat], self._last_owners[partition, seat] = k, node
             elif served:
                 owners[seat] = Owner(k, node)
             else:
@@ -171,6 +156,16 @@ class SeatMap:
             for seat, owner in sorted(self.owners[partition].items())
             if owner.node == node
         ]
+
+    def listed(self, node: bytes, partition: int, *, given: bool = False) -> list[Seat]:
+        """Return the seats of *partition* that the entry of *node* lists as served, or else as *given* away."""
+        rows = rows_of(self._packed[node][0], partition) if node in self._packed else []
+        return [Seat(partition, seat, k) for seat, k, away in rows if away == given]
+
+    def is_outbid(self, node: bytes, seat: Seat) -> bool:
+        """Return whether another node has claimed a *seat* that the entry of *node* lists."""
+        owner = self.owners[seat.partition].get(seat.seat)
+        return owner is not None and owner.node != node and owner.k >= seat.k
 
     def serves(self, node: bytes, partition: int) -> bool:
         """Return whether *node* serves a seat of *partition*."""
@@ -213,9 +208,7 @@ class SeatMap:
 
     def last_owner(self, partition: int, seat: int) -> bytes:
         """Return the removed node that had a seat which is `lost`."""
-        k = self.lost[partition][seat]
-        named = [node for node, seats in self._of[partition].items() if {(seat, k, False), (seat, k, True)} & seats]
-        return min(node for node in named if self._packed[node][1])
+        return self._last_owners[partition, seat]
 
     def holders(self, partition: int) -> list[bytes]:
         """Return the nodes that serve a seat of *partition*, sorted by the lowest number among their seats."""

@@ -2,10 +2,21 @@
 
 Owns the node's own entry, the entries of the other members, the seats and the placement. Writes every change to the
 store before other nodes hear of it, and gives the request path its view of the members. May not: ask another node.
+
+A change of the members can affect every partition, which is too much work for one turn of the event loop. So only
+`ClusterState.membership` follows at once. Each affected partition is *stale* until it is *refreshed*: its owners, its
+targets and its row of the view then change together, and the observer is told. A stale partition looks as it would if
+gossip had been slower, which quorums and handovers tolerate. Three rules cover the rest:
+
+* A change of this node's own seats refreshes their partitions at once.
+* GC waits until the state `is_current`, since members with the same entries must agree on the replicas.
+* A node refreshes all partitions before it judges whether a removal would lose data.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
+from functools import partial
+from itertools import islice
 from typing import NamedTuple, Protocol
 
 from dynafast._ext.clock import Clock
@@ -15,7 +26,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.identity import ClusterFacts, Given
 from dynafast.core.cluster.placement import Member, Placement
-from dynafast.core.cluster.seats import Seat, SeatMap, pack, unpack
+from dynafast.core.cluster.seats import Seat, SeatMap, pack, repack, unpack
 from dynafast.errors import InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
 from dynafast.storage.interface import Batch, Space, Store
@@ -84,6 +95,7 @@ class ClusterState:
         replica: the records that this node holds.
         clock: the clock of this node.
         placing: `dynafast.core.cluster.placement.place`, or a version of it that remembers results.
+        group_size: how many partitions one piece of work refreshes or hands over.
         after_sync: calls a function once everything written so far is durable.
         trace: receives events.
         observer: is told of the changes.
@@ -112,6 +124,7 @@ class ClusterState:
         replica: Replica,
         clock: Clock,
         placing: Callable[..., Placement],
+        group_size: int,
         after_sync: Callable[[Callable[[], None]], None],
         trace: Trace,
         observer: Observer,
@@ -122,6 +135,7 @@ class ClusterState:
         self.replica = replica
         self.clock = clock
         self.trace = trace
+        self.group_size = group_size
         self.ended: str | None = None
         self._placing = placing
         self._after_sync = after_sync
@@ -137,8 +151,12 @@ class ClusterState:
         self.me = self._peer(own)
         self.view = View(partitions=facts.partitions, replicas=facts.replicas)
         self.seats = SeatMap(partitions=facts.partitions, replicas=facts.replicas)
-        self._placed: list[tuple[bytes, int, str, str]] = []  # the members that `_placement` was computed for
-        self._placement: Placement
+        self._to_place: tuple[Member, ...] = ()  # the members that should have partitions
+        self._placement: Placement  # for these, or for earlier ones
+        self._is_placed = False  # whether it is for these
+        self._targets: list[list[bytes]] = [[] for _ in range(facts.partitions)]
+        self._stale: set[int] = set()
+        self._outbid: dict[int, list[Seat]] = {}  # partition -> seats in this node's entry that others have claimed
         self._unwritten: dict[bytes, Entry] = {}  # entries of other nodes that the store has refused
         self._following = 0  # the highest GC epoch that was written to follow a peer
 
@@ -147,7 +165,9 @@ class ClusterState:
         batch = Batch()
         identity.put_entries(batch, [self.own])
         self.write(batch)
-        self._rebuild()
+        self._follow_entries()
+        self._set_placement(self.placement_job()())
+        self.refresh_all()
         self.replica.start(self.view.own)
 
     def end(self, why: str) -> None:
@@ -203,7 +223,8 @@ class ClusterState:
             return not self._unwritten
         for entry in news:
             self.trace("member.changed", name=entry.name, status=entry.status.value, version=entry.version)
-        self._rebuild()
+        moved = sorted(self._follow_entries())
+        self._refresh(self._next_stale(first=moved))
         for entry in news:
             if not entry.member:
                 self._observer.member_gone(entry)
@@ -215,9 +236,8 @@ class ClusterState:
         was_nearly_full = self._is_nearly_full(id)
         self.reports[id] = report
         if report.is_nearly_full != was_nearly_full:
-            for partition in range(self.facts.partitions):
-                if not self.seats.serves(id, partition) and id in self.targets(partition):
-                    self._set_row(partition)
+            self._stale.update(range(self.facts.partitions))
+            self.refresh_some()
 
     def _is_nearly_full(self, id: bytes) -> bool:
         return id in self.reports and self.reports[id].is_nearly_full
@@ -226,20 +246,16 @@ class ClusterState:
 
     def own_seats(self) -> list[Seat]:
         """Return the seats that this node serves, without those that another node has claimed meanwhile."""
-
-        def is_claimed(seat: Seat) -> bool:
-            owner = self.seats.owners[seat.partition].get(seat.seat)
-            return owner is not None and owner.node != self.own.id and owner.k >= seat.k
-
         entered = unpack(self.own.seats, partitions=self.facts.partitions, replicas=self.facts.replicas)
-        return [seat for seat in entered if not is_claimed(seat)]
+        return [seat for seat in entered if not self.seats.is_outbid(self.own.id, seat)]
 
     def change_own(
         self,
         batch: Batch,
         *,
         status: Status | None = None,
-        seats: Iterable[Seat] | None = None,
+        dropped: Collection[Seat] = (),
+        taken: Collection[Seat] = (),
         weight: int | None = None,
         generation: int | None = None,
         given: Given | None = None,
@@ -250,22 +266,19 @@ class ClusterState:
         Args:
             batch: what is to be written together with the entry.
             status: the new status; here and below, None leaves the entry as it is.
-            seats: the seats that this node serves from now on.
+            dropped: the seats that this node stops serving.
+            taken: those that it begins to serve.
             weight: the new weight.
             generation: the new generation.
-            given: the seats that were given away, and not seen to be taken. The caller has put changes into *batch*.
+            given: for some partitions, all seats that were given away and not seen to be taken. The caller has put the
+                changes into *batch*.
             modes: as for `change_modes`.
 
         Raises:
             StoreError: the store refused; nothing has changed.
         """
-        gifts = self.given if given is None else {p: of for p, of in given.items() if of}
-        served = self.own_seats() if seats is None else list(seats)
-        self._check_seats(served, gifts, modes or {})
-        packed = pack(
-            served,
-            [Seat(partition, seat, k - 1) for partition, of in gifts.items() for seat, (_, k) in of.items()],
-        )
+        gifts, modes = given or {}, modes or {}
+        packed = self._repack(dropped, taken, gifts, modes)
         entry = replace(
             self.own,
             version=self.own.version + 1,
@@ -275,13 +288,34 @@ class ClusterState:
             generation=self.own.generation if generation is None else generation,
         )
         identity.put_entries(batch, [entry])
-        self._write_modes(batch, modes or {})
-        self.own, self.given = entry, gifts
-        self._rebuild({partition: mode for partition, (mode, _) in (modes or {}).items()})
+        self._write_modes(batch, modes)
+        self.own = entry
+        self.given = {partition: of for partition, of in (self.given | gifts).items() if of} if gifts else self.given
+        moved = self._follow_entries()
+        self._refresh(
+            moved | self._next_stale(first=moved), {partition: mode for partition, (mode, _) in modes.items()}
+        )
         self._after_sync(lambda: self._tell(entry))
 
-    def _check_seats(self, served: list[Seat], gifts: Given, modes: Mapping[int, tuple[int, bytes]]) -> None:
-        for seat in served if gifts or modes else ():
+    def _repack(
+        self, dropped: Collection[Seat], taken: Collection[Seat], gifts: Given, modes: Mapping[int, tuple[int, bytes]]
+    ) -> bytes:
+        """Return the seats for this node's next entry. Only the partitions that change are decoded."""
+        own, gone = self.own.id, {*dropped, *(seat for seats in self._outbid.values() for seat in seats)}
+        named = sorted({*gifts, *modes, *(seat.partition for seat in (*gone, *taken))})
+        listed = [seat for partition in named for seat in self.seats.listed(own, partition)]
+        served = {seat[:2]: seat for seat in (*(seat for seat in listed if seat not in gone), *taken)}.values()
+        self._check_seats(served, self.given | gifts, modes)
+        away_before = [seat for partition in gifts for seat in self.seats.listed(own, partition, given=True)]
+        away = [Seat(partition, seat, k - 1) for partition, of in gifts.items() for seat, (_, k) in of.items()]
+        return repack(self.own.seats, pack(listed, away_before), pack(served, away))
+
+    def gifts_of(self, partitions: Iterable[int]) -> Given:
+        """Return a copy of `given` for some partitions, which the caller can change for `change_own`."""
+        return {partition: dict(self.given.get(partition, {})) for partition in partitions}
+
+    def _check_seats(self, served: Iterable[Seat], gifts: Given, modes: Mapping[int, tuple[int, bytes]]) -> None:
+        for seat in served:
             if seat.seat in gifts.get(seat.partition, ()):
                 raise InvariantViolation(f"{seat} is given away and still served: two nodes would serve it")
             if seat.partition in modes and modes[seat.partition][0] == MODE_NONE and self.view.own[seat.partition]:
@@ -377,12 +411,11 @@ class ClusterState:
 
     def preference(self, partition: int) -> list[bytes]:
         """Return the whole preference list of *partition*, beyond the first N nodes too, as node ids."""
-        return [self._placement.members[index].id for index in self._placement.ring.at(partition)]
+        return [peer.id for peer in self.view.orders[partition]]
 
     def targets(self, partition: int) -> list[bytes]:
         """Return the targets of *partition*, the nodes that should serve it: the first N of its preference list."""
-        members, places = self._placement.members, self._placement.ring.at(partition)
-        return [members[index].id for index in places[: self.facts.replicas]]
+        return self._targets[partition][:]
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -398,41 +431,91 @@ class ClusterState:
         peer.host = host
         return peer
 
-    def _place(self, entries: list[Entry]) -> Placement:
-        members = tuple(Member(id=entry.id, weight=entry.weight, zone=entry.zone, host=entry.host) for entry in entries)
-        return self._placing(members, partitions=self.facts.partitions, replicas=self.facts.replicas)
+    # ---- from the entries to the view
 
-    def _rebuild(self, modes: Mapping[int, int] | None = None) -> None:
-        """Compute from the entries which nodes serve each partition, and hand that to the request path.
+    @property
+    def is_placed(self) -> bool:
+        """Whether the placement is that of the present members. If not, `placement_job` computes it."""
+        return self._is_placed
 
-        Computes only what has changed, since this runs whenever an entry changes.
-        """
+    @property
+    def is_stale(self) -> bool:
+        """Whether any partition waits for `refresh_some`."""
+        return bool(self._stale)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the owners and targets of all partitions follow from the present entries."""
+        return self._is_placed and not self._stale
+
+    def placement_job(self) -> Callable[[], Placement]:
+        """Return a function that computes the placement for `take_placement`. Any thread may call it."""
+        return partial(self._placing, self._to_place, partitions=self.facts.partitions, replicas=self.facts.replicas)
+
+    def take_placement(self, placement: Placement) -> None:
+        """Begin to use a placement, unless the members have changed again."""
+        if not self._is_placed and placement.members == self._to_place:
+            self._set_placement(placement)
+        self.refresh_some()
+
+    def refresh_some(self) -> None:
+        """Refresh the next group of stale partitions."""
+        self._refresh(self._next_stale())
+
+    def refresh_all(self) -> None:
+        """Refresh all stale partitions, however long that takes."""
+        if self._stale:
+            self._refresh(set(self._stale))
+
+    def _set_placement(self, placement: Placement) -> None:
+        self._placement, self._is_placed = placement, True
+        self._stale.update(range(self.facts.partitions))
+
+    def _follow_entries(self) -> set[int]:
+        """Take in the present entries. Return the partitions whose seats have changed, which are stale now."""
         members = self.members()
-        peers = {entry.id: self._peer(entry) for entry in members}
+        peers = [self._peer(entry) for entry in members]
         placed = [entry for entry in members if entry.status is not Status.LEAVING] or members
-        shape = [(entry.id, entry.weight, entry.zone, entry.host) for entry in placed]
-        known = self.membership.entries.values()
-        changed = self.seats.update([self.own if entry.id == self.own.id else entry for entry in known])
-        if shape != self._placed:
-            self._placed, self._placement = shape, self._place(placed)
-            changed = set(range(self.facts.partitions))
-        for partition in sorted(changed):  # the order of a set can depend on how it was built
-            self._set_row(partition)
-        hosts = len({entry.host for entry in placed})
-        self.view.set_peers(list(peers.values()), max(1, min(self.facts.replicas, hosts)))
+        self.view.set_peers(peers, max(1, min(self.facts.replicas, len({entry.host for entry in placed}))))
         self.replica.shared = self.view.most > 1
-        if changed or modes:
+        known = self.membership.entries.values()
+        moved = self.seats.update([self.own if entry.id == self.own.id else entry for entry in known])
+        self._stale |= moved
+        before = self._to_place
+        self._to_place = tuple(Member(id=it.id, weight=it.weight, zone=it.zone, host=it.host) for it in placed)
+        if before and before != self._to_place:
+            self._is_placed = self._placement.members == self._to_place
+            if not self._is_placed and self.facts.partitions <= self.group_size:
+                self._set_placement(self.placement_job()())
+        return moved
+
+    def _next_stale(self, first: Iterable[int] = ()) -> set[int]:
+        """Return a group of stale partitions, which begins with *first*."""
+        return set(islice(dict.fromkeys([*first, *sorted(self._stale)]), self.group_size))
+
+    def _refresh(self, partitions: set[int], modes: Mapping[int, int] | None = None) -> None:
+        self._stale -= partitions
+        for partition in sorted(partitions):  # the order of a set can depend on how it was built
+            self.seats.settle(partition)
+            self._set_row(partition)
+            listed = self.seats.listed(self.own.id, partition)
+            if outbid := [seat for seat in listed if self.seats.is_outbid(self.own.id, seat)]:
+                self._outbid[partition] = outbid
+            else:
+                self._outbid.pop(partition, None)
+        if partitions or modes:
             self.replica.take_modes(modes or {}, self.view.own)
-        self._observer.partitions_changed(changed)
+        self._observer.partitions_changed(partitions)
 
     def _set_row(self, partition: int) -> None:
         """Tell the request path which nodes serve a partition, and which targets get extra copies of its writes.
 
         Extra copies only shorten a handover. They must not fill the disk of a node whose streams have paused.
         """
-        preference = self.preference(partition)
-        row = [(self.peers[id], mask) for id, mask in self.seats.row(partition, preference)]
-        serving = {peer.id for peer, _ in row}
-        order = [self.peers[id] for id in preference]
-        waiting = [peer for peer in order[: self.facts.replicas] if peer.id not in serving]
-        self.view.set_row(partition, row, [peer for peer in waiting if not self._is_nearly_full(peer.id)], order)
+        members, peers = self._placement.members, self.peers
+        preference = [members[index].id for index in self._placement.ring.at(partition)]
+        targets = self._targets[partition] = preference[: self.facts.replicas]
+        row = dict(self.seats.row(partition, preference))
+        extras = [peers[id] for id in targets if id not in row and not self._is_nearly_full(id)]
+        holders = [(peers[id], mask) for id, mask in row.items()]
+        self.view.set_row(partition, holders, extras, [peers[id] for id in preference])

@@ -10,9 +10,17 @@ from dynafast.errors import DynafastError, RefusedError, RequestError, StoreErro
 from dynafast.protocol import is_uint
 
 
+def is_view_current(cluster: ClusterState) -> bool:
+    """Whether this node knows the same `verifiers` as any other with the same member entries."""
+    return cluster.is_current
+
+
 def view_hash(cluster: ClusterState) -> int:
-    """Return a hash of everything that decides who is a member and who serves which seats. A restart changes it too."""
-    rows = []
+    """Return a hash of everything that decides who is a member and who serves which seats. A restart changes it too.
+
+    While the view lags behind the entries, no other node has the same hash.
+    """
+    rows: list[object] = [] if is_view_current(cluster) else [cluster.own.id]
     for id, entry in sorted(cluster.membership.entries.items()):
         shown = cluster.own if id == cluster.own.id else entry
         rows.append([id, shown.generation, shown.version, shown.status.value])
@@ -68,6 +76,8 @@ def obstacle(task: BackgroundTask) -> str | None:
         return "this node is stopping"
     if not cluster.clock.verified:
         return "the clock of this node is not verified"
+    if not is_view_current(cluster):
+        return "the members have just changed"
     for entry in cluster.membership.members():
         if entry.id != cluster.own.id and not cluster.peers[entry.id].usable:
             return f"{entry.name} cannot be reached"

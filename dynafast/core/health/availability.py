@@ -8,10 +8,12 @@ from collections.abc import Collection
 
 from dynafast._ext.request.counting import has_seats, majority, shortfall
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.runner import Component
+from dynafast.core.background.runner import BackgroundRunner, Component
+from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 
 Seats = tuple[tuple[Peer, int], ...]  # the replicas of a partition, each with its seats as bits
+Layout = tuple[frozenset[tuple[Peer, int]], tuple[int, ...]]  # those, and the lost seats. It decides the availability
 Counts = dict[str, dict[str, int]]  # "ordinary" or "atomic" -> "read" or "write" -> partitions
 
 
@@ -48,12 +50,17 @@ class _Voters:
 class Availability(Component):
     """Adds ``available_partitions`` to STATUS."""
 
-    _voters: tuple[list[Peer], list[Peer]] | None = None  # the readers and writers for which `_counts` was computed
-    _counts: Counts
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._voters: tuple[list[Peer], list[Peer]] | None = None  # the readers and writers that `_counts` is for
+        self._counts: Counts = {}
+        self._layouts = [self._layout(partition) for partition in range(cluster.facts.partitions)]
 
-    def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
-        """See `Component`."""
+    def changed(self, partitions: set[int]) -> None:
+        """See `Component`. *partitions* is empty if only the members have changed."""
         self._voters = None
+        for partition in partitions:
+            self._layouts[partition] = self._layout(partition)
 
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
@@ -64,14 +71,16 @@ class Availability(Component):
             self._voters, self._counts = (readers, writers), self._compute(_Voters(readers), _Voters(writers))
         return {"available_partitions": self._counts}
 
-    def _layout(self, partition: int) -> tuple[Seats, tuple[int, ...]]:
-        return tuple(self.cluster.view.seats(partition)), tuple(bits for _, bits in self.cluster.vacancies(partition))
+    def _layout(self, partition: int) -> Layout:
+        return frozenset(self.cluster.view.seats(partition)), tuple(self.cluster.seats.lost.get(partition, ()))
 
     def _compute(self, readers: _Voters, writers: _Voters) -> Counts:
         facts, most = self.cluster.facts, self.cluster.view.most
-        layouts = Counter(map(self._layout, range(facts.partitions)))
+        examples = dict(zip(self._layouts, range(facts.partitions), strict=True))
         ordinary, atomic = {"read": 0, "write": 0}, {"read": 0, "write": 0}
-        for (seats, vacant), count in layouts.items():
+        for layout, count in Counter(self._layouts).items():
+            seats = tuple(self.cluster.view.seats(examples[layout]))
+            vacant = tuple(bits for _, bits in self.cluster.vacancies(examples[layout]))
             if readers.votes(seats) and readers.have_quorum(seats, vacant, facts.read_quorum, most):
                 ordinary["read"] += count
             if writers.have_quorum(seats, vacant, facts.write_quorum, most):

@@ -1,6 +1,7 @@
 """How nodes become members, hear of each other, and leave.
 
 * `gossip`: spreads the members' entries.
+* `view_refresh`: applies a change of the members to the partitions, a group at a time.
 * `incarnations`: decides which process may speak for a node, if its data directory was copied.
 * `join`, `join_server`: the new node's side of a join, and the member's.
 * `reachability`: gives no seat to a node before a member has reached it.

@@ -168,7 +168,7 @@ class Gossip(BackgroundTask):
     def _exchange(self, peer: Peer, then: Callable[[], None] = lambda: None) -> None:
         def done(result: Any, error: DynafastError | None) -> None:
             try:
-                take(result, error)
+                self.runner.admission.absorb(lambda: take(result, error))
             finally:
                 then()
 

@@ -64,7 +64,7 @@ class Leave(BackgroundTask):
             return
         if cluster.replica.hints.pending and not self._conversations.full:
             self._conversations.start(self._hand_on(), self._failed)
-        if cluster.own_seats() or cluster.given or cluster.replica.hints.pending:
+        if any(cluster.view.own) or cluster.own_seats() or cluster.given or cluster.replica.hints.pending:
             self._empty_ns = None
             return
         self._drained = True

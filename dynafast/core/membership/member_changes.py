@@ -30,6 +30,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.seats import SeatMap
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.leave import Leave
@@ -335,14 +336,19 @@ class MemberChanges(BackgroundTask):
         else:
             done(None)
 
+    def _current_seats(self) -> SeatMap:
+        """Return the seats. A stale partition could still count on a node that was removed a moment ago."""
+        self.cluster.refresh_all()
+        return self.cluster.seats
+
     def lost_with(self, id: bytes) -> list[int]:
         """Return the partitions of which node *id* alone has seats."""
-        seats = self.cluster.seats
+        seats = self._current_seats()
         return [
             partition
-            for partition in range(self.cluster.facts.partitions)
-            if seats.owners[partition]
-            and all(owner.node == id for owner in seats.owners[partition].values())
+            for partition, holders in enumerate(self.cluster.view.holders)
+            if len(holders) == 1
+            and holders[0].id == id
             and all(owner.node == id for owner in seats.moving.get(partition, {}).values())
         ]
 
@@ -353,11 +359,11 @@ class MemberChanges(BackgroundTask):
         removed. A node must stay while another seat of its partitions, that of a node removed earlier, has no new owner
         yet. It must also stay while this node has corrupt records of which that node may have intact copies.
         """
-        cluster = self.cluster
-        serves = partial(cluster.seats.serves, entry.id)
+        cluster, seats = self.cluster, self._current_seats()
+        serves = partial(seats.serves, entry.id)
         for partitions, reason in (
             (self.lost_with(entry.id), "no other node serves"),
-            (sorted(filter(serves, cluster.seats.lost)), "are still being taken over from a node removed earlier"),
+            (sorted(filter(serves, seats.lost)), "are still being taken over from a node removed earlier"),
             (sorted(filter(serves, self._corrupt_partitions())), f"have corrupt records at {cluster.own.name}"),
         ):
             if partitions:

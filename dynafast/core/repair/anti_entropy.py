@@ -19,6 +19,7 @@ Rules that this file owns:
   some seconds later. A record that GC has deleted is not merged again (`KeyCollection.reaped`).
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Any
@@ -101,7 +102,7 @@ class AntiEntropy(BackgroundTask):
         if now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
-        if self._outdated:
+        if self._outdated and not self.cluster.is_stale:
             self._pair_up()
         for pair in self._pairs.values():
             if now_ns >= pair.next_ns and not pair.comparing and not pair.left and pair.peer.usable:
@@ -121,14 +122,12 @@ class AntiEntropy(BackgroundTask):
         """Find the peers that share partitions with this node, and for which this node does the comparing."""
         self._outdated = False
         view = self.cluster.view
-        shared: dict[bytes, list[int]] = {}
-        peers: dict[bytes, Peer] = {}
-        for partition, holders in enumerate(view.holders):
-            if view.own[partition]:
-                for peer in holders:
-                    if not peer.me and _works_for(self.cluster.own.id, peer.id):
-                        shared.setdefault(peer.id, []).append(partition)
-                        peers[peer.id] = peer
+        peers = {peer.id: peer for peer in view.peers if not peer.me and _works_for(self.cluster.own.id, peer.id)}
+        by_peer: defaultdict[Peer, list[int]] = defaultdict(list)
+        for partition, holders in enumerate(view.holders if peers else ()):
+            for peer in holders if view.own[partition] else ():
+                by_peer[peer].append(partition)
+        shared = {id: by_peer[peer] for id, peer in peers.items() if peer in by_peer}
         pairs: dict[bytes, Pair] = {}
         for id in sorted(shared):
             pair = self._pairs.get(id)
@@ -179,7 +178,7 @@ class AntiEntropy(BackgroundTask):
     def _roots(self, pair: Pair, found: set[int]) -> Conversation:
         """Add the shared partitions whose roots differ to *found*."""
         replica, shared = self.cluster.replica, pair.shared
-        count = self.runner.admission.piece_size(ROOTS_MAX)
+        count = self.runner.admission.piece_size(ROOTS_MAX // 2)
         for first in range(0, len(shared), count):
             asked = shared[first : first + count]
             response = yield Ask(pair.peer, Op.ROOTS, [asked])

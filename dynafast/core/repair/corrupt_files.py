@@ -210,7 +210,7 @@ class FileRepair(BackgroundTask):
         """
         cluster, replica = self.cluster, self.cluster.replica
         seats = [seat for seat in cluster.own_seats() if seat.partition in partitions]
-        given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
+        given = cluster.gifts_of(partitions)
         batch = Batch()
         for partition in partitions:
             self._forget_unreadable_hints(partition)
@@ -223,9 +223,8 @@ class FileRepair(BackgroundTask):
             identity.put_given(batch, seat.partition, seat.seat, NOBODY, seat.k + 1)
         if seats:
             self.runner.component(CorruptionRepair).begin_epoch()
-            kept = [seat for seat in cluster.own_seats() if seat.partition not in partitions]
             modes = {seat.partition: (MODE_NONE, b"") for seat in seats}
-            cluster.change_own(batch, seats=kept, given=given, modes=modes)
+            cluster.change_own(batch, dropped=seats, given=given, modes=modes)
             self.runner.trace("seats.given-up", partitions=len(modes), count=len(seats))
         else:
             cluster.write(batch)

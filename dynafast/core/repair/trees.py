@@ -10,7 +10,7 @@ from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import Batch, Family
 
 JOURNAL_BYTES_PER_TREE = 2048  # a checkpoint begins once the journal is as large as all trees together
-CHECKPOINT_TREES = 64  # per tick
+CHECKPOINT_TREES = 32  # per tick
 KEYS_NS = 120_000_000_000  # a checkpoint also begins once the journal has held users' keys this long, to erase them
 SCRUB_PERIOD_MS = 7 * 86_400_000  # one pass through all partitions
 SCRUB_RECORDS = 64  # per tick: enough for some 2 billion records a week
@@ -37,8 +37,10 @@ class TreeBuilding(BackgroundTask):
 
     def _step(self) -> None:
         count = min(self._left, self.runner.admission.piece_size(self.runner.build_count))
-        self._left -= count
-        if self.cluster.replica.trees.build(count) and self._left:
+        replica, read = self.cluster.replica, self.cluster.replica.records_read
+        has_more = replica.trees.build(count)
+        self._left -= count if replica.records_read != read else 0  # empty partitions do not load the disk
+        if has_more and self._left:
             self._chore.later()
 
 

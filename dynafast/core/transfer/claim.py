@@ -11,7 +11,8 @@ claims that seat back. And a target claims a seat that no member entry has named
 """
 
 from collections.abc import Collection, Generator
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.wire.connection import Connection
@@ -163,43 +164,92 @@ def consenters(cluster: ClusterState, seat: Seat) -> list[bytes]:
     return sorted(concerned - {cluster.own.id})
 
 
-def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
-    """Ask all nodes concerned for their consent to take *seat*; return those that keep records of its partition.
+class Asked(NamedTuple):
+    """The nodes that a claim goes to. Claims that go to the same nodes share their messages.
+
+    Attributes:
+        needed: the `consenters`.
+        others: if no node serves the partition, all others that can be reached. They may keep some of its records.
+    """
+
+    needed: tuple[bytes, ...]
+    others: tuple[bytes, ...]
+
+
+def asked_for(cluster: ClusterState, seat: Seat) -> Asked:
+    """Return the nodes to ask for *seat*."""
+    needed, peers = consenters(cluster, seat), () if cluster.seats.owners[seat.partition] else cluster.linked_peers()
+    return Asked(tuple(needed), tuple(peer.id for peer in peers if peer.id not in needed))
+
+
+@dataclass(slots=True)
+class Consents:
+    """What has come of the claim of one seat.
+
+    Attributes:
+        holders: the nodes that served the partition when the claim began.
+        stated: the seats that are accounted for, as bits.
+        keepers: the nodes that keep records of the partition.
+        obstacle: what must happen before the seat can be taken; None: all have consented.
+    """
+
+    holders: list[bytes]
+    stated: int
+    keepers: list[bytes] = field(default_factory=list)
+    obstacle: str | None = None
+
+
+def claim(cluster: ClusterState, seats: list[Seat], asked: Asked) -> Generator[Ask, Any, list[Consents]]:
+    """Ask all nodes concerned for their consent to take *seats*, and return the outcome for each.
 
     Raises:
-        WaitError: a node refuses or cannot be asked, or another seat of the partition is changing hands.
+        WaitError: a node cannot be asked.
         DynafastError: a node did not respond.
     """
-    cluster, partition = task.cluster, seat.partition
-    holders = cluster.seats.holders(partition)
-    needed = consenters(cluster, seat)
-    vacant = cluster.seats.vacant(partition)
-    others = [] if holders else [peer.id for peer in cluster.linked_peers() if peer.id not in needed]
-    for id in needed:
+    for id in asked.needed:
         if cluster.peers[id].link is None:
             raise WaitError(f"{cluster.peers[id].name} must consent to the claim of a seat, and cannot be reached")
+    outcomes = {seat: Consents(cluster.seats.holders(seat.partition), _accounted(cluster, seat)) for seat in seats}
+    removals = cluster.membership.removals()
+    for id in (*asked.needed, *asked.others):
+        peer, conceded = cluster.peers[id], []
+        if not (unopposed := [seat for seat in seats if outcomes[seat].obstacle is None]):
+            break
+        response = yield Ask(peer, Op.CLAIM, [[list(seat) for seat in unopposed], removals])
+        for seat, (refusal, served, keeps) in zip(unopposed, _verdicts(response, len(unopposed)), strict=True):
+            outcome = outcomes[seat]
+            outcome.stated |= served
+            outcome.keepers += [id] if keeps else []
+            if refusal is not None:
+                outcome.obstacle = f"{peer.name} does not consent to the claim of a seat yet"
+                if refusal not in {id, *outcome.holders} and refusal < cluster.own.id:  # the smaller id goes first
+                    conceded.append([seat.partition, seat.seat])
+        for consenter in asked.needed if conceded else ():
+            yield Ask(cluster.peers[consenter], Op.UNCLAIM, [conceded])
+    for outcome in outcomes.values():
+        if outcome.obstacle is None and outcome.stated != (1 << cluster.facts.replicas) - 1:
+            outcome.obstacle = "another seat of the partition is moving between other nodes"
+    return list(outcomes.values())
+
+
+def _accounted(cluster: ClusterState, seat: Seat) -> int:
+    """Return the seats that no other node needs to state, as bits: *seat*, this node's own, and those of nobody."""
+    partition = seat.partition
     stated = 1 << seat.seat | cluster.view.own[partition]
     given_up = [number for number, (to, _) in cluster.given.get(partition, {}).items() if to == NOBODY]
-    for lost in (*cluster.seats.lost.get(partition, {}), *vacant, *given_up):
+    for lost in (*cluster.seats.lost.get(partition, {}), *cluster.seats.vacant(partition), *given_up):
         stated |= 1 << lost
-    keepers: list[bytes] = []
-    removals = task.cluster.membership.removals()
-    for id in [*needed, *others]:
-        peer = cluster.peers[id]
-        response = yield Ask(peer, Op.CLAIM, [[list(seat)], removals])
-        match response:
-            case [[refusal, seats, bool(keeps)]] if is_uint(seats) and (refusal is None or isinstance(refusal, bytes)):
-                pass
-            case _:
-                raise PeerProtocolError("a response to CLAIM must list [refusal, seats, keeps]")
-        if refusal is not None:
-            if refusal not in {id, *holders} and refusal < cluster.own.id:  # of two claimants the smaller id goes first
-                for asked in needed:
-                    yield Ask(cluster.peers[asked], Op.UNCLAIM, [[[partition, seat.seat]]])
-            raise WaitError(f"{peer.name} does not consent to the claim of a seat yet")
-        stated |= seats
-        if keeps:
-            keepers.append(id)
-    if stated != (1 << cluster.facts.replicas) - 1:
-        raise WaitError("another seat of the partition is moving between other nodes")
-    return keepers
+    return stated
+
+
+def _verdicts(response: object, count: int) -> list[list[Any]]:
+    if not (isinstance(response, list) and len(response) == count and all(map(_is_verdict, response))):
+        raise PeerProtocolError("a response to CLAIM must list [refusal, seats, keeps] for each seat")
+    return response
+
+
+def _is_verdict(row: object) -> bool:
+    match row:
+        case [None | bytes(), seats, bool()]:
+            return is_uint(seats)
+    return False

@@ -15,7 +15,6 @@ from dynafast.errors import CorruptRecordError, DynafastError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 
-CLEAR_MAX = 64  # partitions cleared in one turn
 CLEAR_OPS_MAX = 64  # once a batch has this many operations, no further partition is added. Hints can add many
 SMALL = 64  # after a pull that merged no more records than this, the seat is asked for
 STREAMED_ALL = b"\xff" * 9  # the cursor of a finished stream
@@ -33,7 +32,8 @@ class Copying:
         """Clear the ranges that hold only leftovers. From then on this node takes new writes there as extra copies."""
         replica, batch = self._cluster.replica, Batch()
         cleared: list[Transfer] = []
-        for transfer in transfers[:CLEAR_MAX]:
+        empty: list[int] = []
+        for transfer in transfers:
             if len(batch.ops) >= CLEAR_OPS_MAX:
                 break
             partition, clearance = transfer.partition, Batch()
@@ -50,12 +50,14 @@ class Copying:
             else:
                 batch.ops.extend(clearance.ops)
                 cleared.append(transfer)
+                empty += [] if clearance.ops else [partition]
         if cleared:
             self._cluster.change_modes(batch, {transfer.partition: (MODE_PULLED, b"") for transfer in cleared})
         for transfer in cleared:
             replica.cleared(transfer.partition)
             transfer.is_cleared = True
             transfer.finish(Step.CLEAR)
+        replica.trees.complete_empty(empty)
 
     def compare(self, transfers: list[Transfer]) -> None:
         """Compare the roots of many partitions in one message. Where they are equal, nothing needs to be fetched."""

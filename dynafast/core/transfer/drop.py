@@ -11,14 +11,14 @@ A seat that moves takes its content along (`TransferReceiver`), so every later o
 the nodes need not all have them at the same moment.
 
 One batch deletes the records and writes a new version of this node's entry. Records that are kept as hints survive: the
-same batch writes them again. Every member must learn that version, so one attempt takes many partitions together,
+same batch writes them again. Every member must learn that version, so one batch takes a group of partitions,
 whoever owns them.
 """
 
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE, MODE_PULLED
 from dynafast._ext.request.view import Peer
 from dynafast.backoff import Backoff
-from dynafast.core.background.conversation import Ask, Conversation, Conversations
+from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.epochs import follow_refusal
@@ -32,7 +32,7 @@ from dynafast.storage.interface import Batch
 LOOK_NS = 100_000_000
 RETRY_NS = Backoff(200_000_000, 5_000_000_000)
 CONVERSATIONS_MAX = 2
-TOGETHER_MAX = 256  # partitions in one attempt
+GROUPS_MAX = 8  # of partitions, that one tick looks at and one attempt takes
 BATCH_OPS_MAX = 1_000  # in one write, which may drop many empty partitions
 
 
@@ -64,16 +64,14 @@ class Drop(BackgroundTask):
         self._next_ns = now_ns + LOOK_NS
         taking = self.runner.component(TransferReceiver)
         due: dict[int, list[Peer]] = {}
-        for partition in sorted(self._due):
-            if self._due[partition][0] > now_ns or partition in self._busy or taking.busy(partition):
-                continue
+        waited = sorted((at_ns, partition) for partition, (at_ns, _) in self._due.items() if at_ns <= now_ns)
+        free = [partition for _, partition in waited if partition not in self._busy and not taking.busy(partition)]
+        for partition in free[: GROUPS_MAX * self.cluster.group_size]:
             holders = self._reached(partition)
             if holders is None:
                 self._later(partition)
             else:
                 due[partition] = holders
-            if len(due) == TOGETHER_MAX:
-                break
         if due:
             self._start(due)
 
@@ -137,7 +135,10 @@ class Drop(BackgroundTask):
             except DynafastError as error:  # continue with the other owners
                 self.runner.trace("drop.failed", peer=peer.name, error=str(error))
         whole = (1 << self.cluster.facts.replicas) - 1
-        self._drop([p for p in partitions if seats[p] == whole and roots[p] is not None], roots)
+        handed_over = [p for p in partitions if seats[p] == whole and roots[p] is not None]
+        for first in range(0, len(handed_over), self.cluster.group_size):
+            yield Rest()
+            self._drop(handed_over[first : first + self.cluster.group_size], roots)
 
     def _hand_over(
         self, peer: Peer, partitions: list[int], roots: dict[int, int | None], seats: dict[int, int]

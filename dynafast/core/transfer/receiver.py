@@ -16,7 +16,7 @@ Writes meanwhile reach both nodes: quorums count the owner, and this node gets a
 deadline, bulk work waits for admission, and `metrics` says why a transfer waits. Steps 2 and 3 pause while the disk is
 nearly full (`dynafast.core.transfer.space`).
 
-`steps` only says what comes next. `Copying` and `Seating` carry each step out, for many partitions at once.
+`steps` only says what comes next. `Copying` and `Seating` carry each step out, for a group of partitions at once.
 """
 
 from dynafast._ext.data.replica import MODE_NONE
@@ -29,7 +29,7 @@ from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.progress import TransferProgress
 from dynafast.core.transfer.scheduler import Scheduler, Step, Steps, Transfer
 from dynafast.core.transfer.seating import Seating
-from dynafast.core.transfer.space import PAUSED
+from dynafast.core.transfer.space import PAUSED, is_short_of_space
 from dynafast.protocol import Status
 from dynafast.storage.interface import Batch
 
@@ -67,7 +67,7 @@ class TransferReceiver(BackgroundTask):
         super().__init__(cluster, runner)
         self._needs = Needs(cluster, runner)
         self._blockers = Blockers(cluster, self._needs)
-        self._scheduler = Scheduler(runner)
+        self._scheduler = Scheduler(runner, cluster.group_size)
         self._transfers = self._scheduler.transfers
         self._copying = Copying(self, self._scheduler, self._needs)
         self._seating = Seating(self, self._scheduler, self._needs)
@@ -89,6 +89,7 @@ class TransferReceiver(BackgroundTask):
 
     def changed(self, partitions: set[int]) -> None:
         """Start the transfers that this node needs now, and end those that it does not need any more."""
+        self.runner.admission.set_guarantees(is_rebuilding=bool(self.cluster.seats.lost))
         for partition in sorted(partitions):
             transfer = self._transfers.get(partition)
             if transfer is None:
@@ -120,8 +121,13 @@ class TransferReceiver(BackgroundTask):
         if not self._transfers:
             self._copying.progress = TransferProgress()
             return
-        idle = sorted(partition for partition, one in self._transfers.items() if not one.busy and one.queued is None)
-        transfers = [self._transfers[partition] for partition in idle]
+        if not self._scheduler.is_in_pass:
+            idle = [one for one in self._transfers.values() if one.queued is None and not one.busy]
+            self._scheduler.begin_pass(
+                self._seating.without_gathering([one for one in idle if one.retry_ns <= now_ns]), self._advance
+            )
+
+    def _advance(self, transfers: list[Transfer]) -> None:
         for transfer in [transfer for transfer in transfers if not self._is_wanted(transfer)]:
             self._give_up(transfer)
         self._scheduler.advance(transfers)
@@ -131,6 +137,8 @@ class TransferReceiver(BackgroundTask):
 
         The second case needs half of the members to be reachable. Otherwise this node has more likely been cut off.
         """
+        if not self.cluster.is_current:
+            return False
         if not self._transfers:
             return True
         view = self.cluster.view
@@ -139,7 +147,8 @@ class TransferReceiver(BackgroundTask):
         return 2 * sum(peer.usable for peer in view.peers) >= len(view.peers)
 
     def _note_pause(self) -> None:
-        paused = any(transfer.reason == PAUSED for transfer in self._transfers.values())
+        may_pause = self._transfers and (self._paused or is_short_of_space(self.cluster))
+        paused = bool(may_pause) and any(transfer.reason == PAUSED for transfer in self._transfers.values())
         if paused and not self._paused:
             self.runner.trace("transfer.paused", reason=PAUSED)
         self._paused = paused

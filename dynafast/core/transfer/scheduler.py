@@ -1,5 +1,6 @@
 """The state of each transfer to this node, and when its next step runs. `receiver` has the order of the steps."""
 
+from collections import Counter, deque
 from collections.abc import Callable, Generator
 from enum import Enum
 from functools import partial
@@ -15,7 +16,7 @@ RETRY_NS = Backoff(100_000_000, 2_000_000_000)
 BULK_MAX = 8
 URGENT_MAX = 32  # mostly claims, each of which waits for several syncs
 PAGE_MS = 30_000  # for a page: the donor may be throttled, and serve other nodes too
-TOGETHER_MAX = 256  # partitions in one message
+BATCHES_MAX = 16  # in flight for one step and one peer
 
 
 class Step(Enum):
@@ -92,6 +93,8 @@ class Transfer:
 class Scheduler:
     """Runs the steps that are due, and limits how many conversations they have at once.
 
+    A handler gets at most *group_size* transfers at a time, which bounds the work of each message and each turn.
+
     Attributes:
         transfers: partition -> its transfer.
         handlers: which function carries out which steps, in order: a transfer can take several steps in one turn.
@@ -99,18 +102,38 @@ class Scheduler:
         urgent: short conversations, which must not wait behind the bulk ones.
     """
 
-    def __init__(self, runner: BackgroundRunner) -> None:
-        self._runner = runner
+    def __init__(self, runner: BackgroundRunner, group_size: int) -> None:
+        self._runner, self._group_size = runner, group_size
         self.transfers: dict[int, Transfer] = {}
         self.handlers: list[tuple[set[Step], Callable[[list[Transfer]], None]]] = []
         self.bulk = Conversations(runner, BULK_MAX, response_ms=PAGE_MS)
         self.urgent = Conversations(runner, URGENT_MAX, urgent=True)
-        self._batches: set[tuple[Step, bytes]] = set()  # in flight, each with its peer
+        self._batches = Conversations(runner, BATCHES_MAX, urgent=True)
+        self._batch_counts: Counter[tuple[Step, bytes]] = Counter()  # in flight, for each step and peer
+        self._due: deque[Transfer] = deque()  # of the pass in progress
 
     @property
     def is_fetching(self) -> bool:
         """Whether any transfer moves records, or waits for its turn to do so."""
         return any(transfer.step in (Step.STREAM, Step.PULL) for transfer in self.transfers.values())
+
+    @property
+    def is_in_pass(self) -> bool:
+        """Whether transfers of the last `begin_pass` still wait for admission."""
+        return bool(self._due)
+
+    def begin_pass(self, transfers: list[Transfer], advance: Callable[[list[Transfer]], None]) -> None:
+        """Call *advance* with each group of *transfers* once it is admitted. Seats that were given go first."""
+        self._due.extend(sorted(transfers, key=lambda one: (one.giver is None, one.step.value, one.partition)))
+        if self._due:
+            self._runner.admission.run(partial(self._continue_pass, advance), awaited=self._due[0].giver is not None)
+
+    def _continue_pass(self, advance: Callable[[list[Transfer]], None]) -> None:
+        group = [self._due.popleft() for _ in range(min(self._group_size, len(self._due)))]
+        if self._due:
+            self._runner.admission.later(partial(self._continue_pass, advance), awaited=self._due[0].giver is not None)
+        idle = [one for one in group if one.queued is None and not one.busy]
+        advance([one for one in idle if self.transfers.get(one.partition) is one])
 
     def advance(self, transfers: list[Transfer]) -> None:
         """Run the next steps of those *transfers* that still exist and do not back off."""
@@ -151,15 +174,15 @@ class Scheduler:
     def run_batches(
         self, by_peer: dict[bytes, list[Transfer]], talk: Callable[[bytes, list[Transfer]], Conversation]
     ) -> None:
-        """Run one urgent conversation with each peer for many transfers, unless one for that step is in flight."""
+        """Run one urgent conversation with each peer for its transfers, unless too many are in flight."""
 
         def batch(key: tuple[Step, bytes], transfers: list[Transfer]) -> Conversation:
-            self._batches.add(key)
+            self._batch_counts[key] += 1
             try:
                 yield from talk(key[1], transfers)
             finally:
-                self._batches.discard(key)
+                self._batch_counts -= Counter([key])
 
         for id, transfers in sorted(by_peer.items()):
-            if (key := (transfers[0].step, id)) not in self._batches:
-                self.run(self.urgent, transfers[:TOGETHER_MAX], batch(key, transfers[:TOGETHER_MAX]))
+            if self._batch_counts[key := (transfers[0].step, id)] < BATCHES_MAX:
+                self.run(self._batches, transfers, batch(key, transfers))

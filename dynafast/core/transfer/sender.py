@@ -22,6 +22,7 @@ from typing import Any
 
 from dynafast._ext.data.replica import MODE_GIVEN
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.chore import Chore
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
@@ -49,6 +50,7 @@ class TransferSender(BackgroundTask):
         self._arrived: set[tuple[int, int]] = set()  # (partition, seat) of gifts that an entry shows as taken
         self._next_ns = 0
         self._remind_ns = 0
+        self._forgetting = Chore(runner.admission, self._forget_arrived)
         self._reminded: set[bytes] = set()  # nodes whose response to a reminder is awaited
         self.changed(set(cluster.given))
 
@@ -70,20 +72,26 @@ class TransferSender(BackgroundTask):
         if now_ns >= self._remind_ns:
             self._remind_ns = now_ns + REMIND_NS
             self._remind()
-        if not self._arrived or now_ns < self._next_ns:
-            return
-        self._next_ns = now_ns + LOOK_NS
-        given = {partition: dict(gifts) for partition, gifts in self.cluster.given.items()}
+        if self._arrived and now_ns >= self._next_ns:
+            self._next_ns = now_ns + LOOK_NS
+            self._forgetting.run()
+
+    def _forget_arrived(self) -> None:
+        """Remove a group of the gifts that have been taken from this node's entry."""
+        arrived = sorted(self._arrived)[: self.cluster.group_size]
+        given = self.cluster.gifts_of(partition for partition, _ in arrived)
         batch = Batch()
-        for partition, seat in sorted(self._arrived):
+        for partition, seat in arrived:
             if given.get(partition, {}).pop(seat, None) is not None:
                 identity.delete_given(batch, partition, seat)
         try:
-            self.cluster.change_own(batch, given={partition: gifts for partition, gifts in given.items() if gifts})
+            self.cluster.change_own(batch, given=given)
         except StoreError as error:  # tried again at a later tick
             self.runner.trace("store.refused", what="gifts", error=str(error))
-        else:
-            self._arrived.clear()
+            return
+        self._arrived.difference_update(arrived)
+        if self._arrived:
+            self._forgetting.later()
 
     def _remind(self) -> None:
         gifts: dict[bytes, list[list[int]]] = {}
@@ -128,8 +136,9 @@ class TransferSender(BackgroundTask):
                 raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
         cluster, runner = self.cluster, self.runner
         asker = connection.peer
-        gives = runner.component(MemberChanges).is_surely_member() and may_seat(cluster, asker)
-        given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
+        is_asking = not connection.lost  # the request has waited for admission
+        gives = is_asking and runner.component(MemberChanges).is_surely_member() and may_seat(cluster, asker)
+        given = cluster.gifts_of(partitions)
         batch = Batch()
         response: list[Seat] = []
         gone: set[Seat] = set()
@@ -151,9 +160,7 @@ class TransferSender(BackgroundTask):
                     modes[partition] = (MODE_GIVEN, b"")
             response += promised
         if gone:
-            cluster.change_own(
-                batch, seats=[seat for seat in cluster.own_seats() if seat not in gone], given=given, modes=modes
-            )
+            cluster.change_own(batch, dropped=gone, given=given, modes=modes)
             runner.trace("seats.given", to=asker, count=len(gone))
         runner.after_sync(lambda: connection.reply(id, [list(seat) for seat in response]))
 

@@ -17,8 +17,13 @@ PAUSED = "the disk is nearly full"
 
 def must_pause(cluster: ClusterState, transfer: Transfer) -> bool:
     """Whether *transfer* may fetch no records now."""
+    return is_short_of_space(cluster) and can_wait(cluster, transfer)
+
+
+def is_short_of_space(cluster: ClusterState) -> bool:
+    """Whether the disk has no space to spare for streams."""
     space = cluster.store.space()
-    return space is not None and not space.spare and can_wait(cluster, transfer)
+    return space is not None and not space.spare
 
 
 def can_wait(cluster: ClusterState, transfer: Transfer) -> bool:

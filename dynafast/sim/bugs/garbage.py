@@ -60,6 +60,7 @@ BUGS = {
         ("story: the tombstone outlasts",),
         instead(epochs, "verifiers", lambda cluster, p: [*cluster.view.holders[p], *cluster.view.extras[p]]),
     ),
+    "verify-with-stale-view": revives("target-that-only-it-knows-of", _always(epochs, "is_view_current")),
     "fence-at-its-epoch": revives("epoch-adopted-before-the-fence", instead(epochs, "check_new", nothing)),
     "fence-without-hints": revives("hint-arrives-before-the-fence", _unreported("_hinted")),
     "fence-without-leftovers": revives("former-owner-at-the-fence", _unreported("_left_over")),

@@ -1,9 +1,10 @@
-"""The injected bugs with which a node forgets its removal."""
+"""The injected bugs with which a node forgets its removal, or overlooks that of another."""
 
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.node import Node
-from dynafast.sim.bugs.patches import during, instead, nothing, showing
+from dynafast.sim.bugs.patches import Bug, during, instead, nothing, showing
 
 UNSAVED = instead(identity, "save_removal", nothing)
 
@@ -12,4 +13,9 @@ BUGS = {
     "forget-removal": lost("removed-node-starts-alone", UNSAVED),
     "save-removal-only-at-exit": lost("power-cut-after-hearing-of-a-removal", during(ClusterState, "end", UNSAVED)),
     "save-removal-only-once": lost("removal-heard-with-a-full-disk", during(Node, "close", UNSAVED)),
+    "remove-with-stale-view": Bug(
+        "removal-right-after-another",
+        ("story: the second removal is refused",),
+        instead(MemberChanges, "_current_seats", lambda changes: changes.cluster.seats),
+    ),
 }

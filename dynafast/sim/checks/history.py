@@ -146,7 +146,7 @@ class KeyHistory:
         return self.clocks.world.now
 
     def note(self, line: Callable[[], str]) -> None:
-        """Add a line to the story of this key.
+        """Add a line to the history of this key.
 
         *line* is called only when somebody reads the story. So it may depend only on values that never change.
         """

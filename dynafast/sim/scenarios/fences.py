@@ -24,7 +24,7 @@ from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.cluster import KEY, SLOW, ScenarioCluster, shaped
-from dynafast.sim.scenarios.handoff import NEVER_NS
+from dynafast.sim.scenarios.handoff import NEVER_NS, views_held_back
 from dynafast.storage.interface import Batch, Family
 
 RESERVE_BYTES = 1 << 20
@@ -46,9 +46,17 @@ def _hold(cluster: ScenarioCluster, *, held: bool = True) -> None:
 class _Deletion:
     """A key that was deleted *age_s* ago. All replicas have the tombstone, except the last one if it is *stale*."""
 
-    def __init__(self, cluster: ScenarioCluster, key: bytes = KEY, *, stale: bool = False, age_s: int = 0) -> None:
+    def __init__(
+        self,
+        cluster: ScenarioCluster,
+        key: bytes = KEY,
+        *,
+        stale: bool = False,
+        age_s: int = 0,
+        replicas: list[Host] | None = None,
+    ) -> None:
         self.stage, self.name, self.key, self.partition = cluster, key, cluster.stored(key), cluster.partition(key)
-        self.leader, self.second, self.last = self.replicas = cluster.holders(key)
+        self.leader, self.second, self.last = self.replicas = replicas or cluster.holders(key)
         time = self.leader.node.coordinator.time - from_ms(1000 * age_s)
         self.old = Record().put(actor=1, counter=1, time=time - 1, write_id=b"the old value...", value=b"old")
         self.tombstone = self.successor(self.old, None, time)
@@ -205,6 +213,30 @@ def target_changes_before_the_fence(cluster: ScenarioCluster) -> None:
     cluster.wait(3)
     cluster.expect(taker in cluster.holders(key), "the node is a target")
     deletion.fence()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=4)
+def target_that_only_it_knows_of(cluster: ScenarioCluster) -> None:
+    """A node with a hint of the old value becomes a target. Its peers have its entry, but still the old placement.
+
+    So they do not ask it to verify, and as a target it reports no hint.
+    """
+    _hold(cluster)
+    taker = cluster.hosts[0]
+    key = next(
+        key for key in map(cluster.key_in, range(cluster.sim.options.partitions)) if taker in cluster.others(key)
+    )
+    replicas = cluster.holders(key)
+    with views_held_back(cluster.besides(taker)):
+        cluster.operate(taker, Op.WEIGHT, taker.name, 4)
+        cluster.wait(3)
+        cluster.expect(taker.id in taker.node.cluster.targets(cluster.partition(key)), "the node is a target")
+        deletion = _Deletion(cluster, key, replicas=replicas)
+        _replica(taker).merge(deletion.key, deletion.old, deletion.second.id)
+        for host in cluster.hosts:
+            host.node.runner.component(Barriers)._is_leading = False
+        cluster.wait(20)
     deletion.expect_deleted()
 
 

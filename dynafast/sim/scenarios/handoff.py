@@ -1,7 +1,13 @@
 """Scenarios in which records or seats pass from one node to another: by a hint, a handover, repair or a stream."""
 
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
 from dynafast._ext.sim.wires import End
 from dynafast.core.gc.page_steps import PageSteps
+from dynafast.core.membership.view_refresh import ViewRefresh
+from dynafast.core.node import BUILD_COUNT
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.protocol import Op
@@ -10,10 +16,22 @@ from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.scenarios.cluster import KEY, SLOW, ScenarioCluster
+from dynafast.sim.scenarios.cluster import KEY, SLOW, ScenarioCluster, shaped
 from dynafast.storage.interface import Family
 
 NEVER_NS = 2**62
+
+
+@contextmanager
+def views_held_back(hosts: list[Host]) -> Iterator[None]:
+    """Let the partitions of some nodes stay stale for a ``with`` block, as if admission had no time for them."""
+    with ExitStack() as stack:
+        for host in hosts:
+            refresh = host.node.runner.component(ViewRefresh)
+            stack.callback(refresh.changed, set())
+            stack.enter_context(patch.object(refresh, "changed", lambda _partitions: None))
+            stack.enter_context(patch.object(host.node.cluster, "_next_stale", lambda **_: set()))
+        yield
 
 
 def power_cut_after_hints_were_delivered(cluster: ScenarioCluster) -> None:
@@ -150,6 +168,7 @@ def _requests(cluster: ScenarioCluster, sender: Host, receivers: list[Host]) -> 
     return [end for end in cluster.sim.network.ends.values() if end.tag is not None and end.tag in links]
 
 
+@shaped(build_count=BUILD_COUNT)
 def page_merged_after_a_write(cluster: ScenarioCluster) -> None:
     """Keys are written again while their old values wait in a page."""
     joiner, seen = _hold_pages(cluster)
@@ -158,6 +177,7 @@ def page_merged_after_a_write(cluster: ScenarioCluster) -> None:
     cluster.expect(all(_values(joiner).get(key) == [b"new"] for key in written), "the page has replaced no newer value")
 
 
+@shaped(build_count=BUILD_COUNT)
 def page_merged_over_a_corrupt_record(cluster: ScenarioCluster) -> None:
     """Keys are written again while their old values wait in a page, and the new records become corrupt."""
     joiner, seen = _hold_pages(cluster)
@@ -168,6 +188,7 @@ def page_merged_over_a_corrupt_record(cluster: ScenarioCluster) -> None:
     cluster.expect(all(_values(joiner).get(key) != [b"old"] for key in written), "the page has replaced no newer value")
 
 
+@shaped(build_count=BUILD_COUNT)
 def page_merged_after_garbage_collection(cluster: ScenarioCluster) -> None:
     """Keys are deleted and their tombstones collected while their values wait in a page."""
     joiner, seen = _hold_pages(cluster)

@@ -1,7 +1,10 @@
-"""Scenarios in which a removed node is told of its removal, and later starts while no member responds."""
+"""Scenarios around removals. In most, a removed node is told of its removal, and later starts while nobody responds."""
 
+from dynafast.protocol import Op
+from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, expect_outcome, shaped
+from dynafast.sim.scenarios.handoff import views_held_back
 
 
 @shaped(nodes=4)
@@ -32,6 +35,24 @@ def removal_heard_with_a_full_disk(cluster: ScenarioCluster) -> None:
     removed.disk.full = False
     cluster.until(lambda: not removed.up, "the removed node exits")
     _start_alone(cluster, removed)
+
+
+@shaped(nodes=5)
+def removal_right_after_another(cluster: ScenarioCluster) -> None:
+    """Two replicas die, which alone have a write. The second removal is asked for before the views show the first."""
+    first, second, last = cluster.holders(KEY)
+    cluster.take_down(last, *cluster.others(KEY))
+    cluster.put(first, KEY, b"order", w=2)
+    cluster.kill(first, second)
+    cluster.start(*cluster.besides(first, second))
+    cluster.wait(NOTICED_S)
+    with views_held_back(cluster.sim.running):
+        cluster.bury(first, at=last)
+        cluster.wait(1)
+        outcome = told(cluster.ask(last, Op.REMOVE, second.name, False))
+        cluster.expect(outcome == "would-lose", f"the second removal is refused, not {outcome}")
+        cluster.start(second)
+    expect_outcome(cluster, b"order")
 
 
 def _start_after_removal(cluster: ScenarioCluster) -> Host:
