@@ -132,6 +132,11 @@ def _is_refused(program: Program, begin: Begin) -> bool:
 
 
 def _hold_repair(cluster: ScenarioCluster) -> None:
+    """Stop all background work. That includes the refresh of views, so first let the last handovers become known."""
+    states = [host.node.cluster for host in cluster.sim.running]
+    cluster.until(lambda: not any(one.given for one in states), "all gifts are forgotten")
+    cluster.until(lambda: len({one.membership.hash for one in states}) == 1, "all nodes have the same entries")
+    cluster.until(lambda: all(one.is_current for one in states), "all views are current")
     for host in cluster.hosts:
         host.starved = True
 
