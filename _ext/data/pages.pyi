@@ -2,6 +2,8 @@ from typing import final
 
 from dynafast._ext.data.replica import Replica
 
+__all__ = ["PageMerger", "PageReader"]
+
 @final
 class PageReader:
     def __init__(self, replica: Replica, partition: int, start: bytes, end: bytes) -> None: ...

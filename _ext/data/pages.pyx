@@ -25,6 +25,8 @@ cdef enum:
     COST_SIZE = 512                 # so many bytes of a page count as one record in the limit of a merge
     SCANS_MAX = 3                   # of the receiver's own records in one call
 
+__all__ = ["PageMerger", "PageReader"]
+
 
 @cython.final
 cdef class PageReader:
