@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 from dynafast import _python  # noqa: F401 - refuses an unsupported Python before anything else fails
 from dynafast.client.blocking import Client
 from dynafast.client.calls.apply import State
+from dynafast.client.counters.aio import AsyncCounter
+from dynafast.client.counters.blocking import Counter
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncAtomicSortedMap, AsyncSortedMap
 from dynafast.client.maps.blocking import AtomicSortedMap, SortedMap
@@ -49,6 +51,7 @@ __all__ = [
     "AccessDeniedError",
     "AsyncAtomicSortedMap",
     "AsyncClient",
+    "AsyncCounter",
     "AsyncSortedMap",
     "AsyncTypedAtomic",
     "AsyncTypedAtomicMap",
@@ -67,6 +70,7 @@ __all__ = [
     "ConfigError",
     "Conflict",
     "ConflictError",
+    "Counter",
     "DecodeError",
     "DynafastError",
     "FeedGapError",

@@ -198,6 +198,8 @@ class Op(IntEnum):
     TOP = 80, "prefix", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     USAGE = 81, "prefix partition cursor", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     STANDBY = 60, "step role", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    HORIZON = 130, "", Role.CLIENT | Role.PEER, Level.WRITE, Scope.NO_KEYS
+    PROMISE = 131, "step", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 
 # The requests of clients that wait for a node's budget. The others are cheap, wait on purpose, or are an operator's.

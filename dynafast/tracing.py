@@ -18,6 +18,8 @@ except ImportError as missing:
 from dynafast import __version__
 from dynafast.client import aio, blocking
 from dynafast.client.atomic import AsyncAtomic, Atomic
+from dynafast.client.counters.aio import AsyncCounter
+from dynafast.client.counters.blocking import Counter
 from dynafast.client.maps import aio as async_maps
 from dynafast.client.maps import blocking as maps
 from dynafast.errors import DynafastError, RequestError
@@ -33,6 +35,7 @@ _TRACED: dict[str, tuple[tuple[type, ...], str]] = {
         "get put delete update touch get_many put_many delete_many scan pages scan_items",
     ),
     "atomic.": ((Atomic, AsyncAtomic), "get get_many put delete update increment expire lock scan items scan_items"),
+    "counter.": ((Counter, AsyncCounter), "add value reset"),
     "map.": ((maps.SortedMap, async_maps.AsyncSortedMap), f"{_MAP_METHODS} touch renew"),
     "atomic.map.": ((maps.AtomicSortedMap, async_maps.AsyncAtomicSortedMap), f"{_MAP_METHODS} increment expire renew"),
 }
@@ -103,6 +106,8 @@ def _names(target: object, parameter: str, argument: object) -> dict[str, str]:
     names = {}
     if isinstance(target, maps.BaseMap | async_maps.AsyncBaseMap):
         names["dynafast.key"] = key_text(bytes(target._items.key))
+    if isinstance(target, Counter | AsyncCounter):
+        names["dynafast.key"] = key_text(bytes(target._series.items.key))
     if parameter in _NAMES and isinstance(argument, str | bytes):
         names[_NAMES[parameter]] = key_text(
             argument.encode(errors="replace") if isinstance(argument, str) else argument

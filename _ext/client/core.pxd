@@ -28,6 +28,9 @@ cdef class Core:
     cdef readonly str zone
     cdef readonly RingMap ring
     cdef readonly bytes cluster
+    cdef readonly uint64_t era
+    cdef public object counters
+    cdef public object route
     cdef readonly bint closed
     cdef bint agreed                # whether requests may be sent: no probe of the cluster ids is due
     cdef list link_watchers         # turns that are settled when a link opens or ends

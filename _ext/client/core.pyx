@@ -58,7 +58,7 @@ include "core_silence.pxi"
 
 
 cdef class Open:
-    """Open a connection to ``link.address``."""
+    """Open a connection to the `Core.endpoint` of the link."""
 
     cdef readonly Link link
 
@@ -120,6 +120,9 @@ cdef class Core:
     Attributes:
         pending: the effects that `effects` will return.
         down: address → why the node is considered down; a new map for each change.
+        era: the highest that a node has stated in its HELLO (`dynafast.core.health.timekeeper`).
+        counters: what `dynafast.client.counters` remembers, or None. It must not outlive a fork or a change of cluster.
+        route: a function from the address of a node to the one that is dialled for it, or None. Test clusters set it.
 
     Raises:
         ConfigError: there is no address, an address is malformed, or the timeout or the zone is invalid.
@@ -157,6 +160,7 @@ cdef class Core:
             self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token, zone=self.zone
         )
         twin.cluster, twin.agreed, twin.ring, twin.closed = self.cluster, self.agreed, self.ring, self.closed
+        twin.route = self.route
         return twin
 
     def effects(self):
@@ -168,6 +172,10 @@ cdef class Core:
                 if type(effect) is Send:
                     (<Send>effect).link.announced = False
         return effects
+
+    def endpoint(self, Link link):
+        """Return the address that the shell dials for *link*."""
+        return link.address if self.route is None else self.route(link.address)
 
     def connected(self, Link link):
         """The shell has opened the connection of *link*."""
@@ -209,7 +217,7 @@ cdef class Core:
         """Undo `close`, and forget the cluster: the addresses may belong to a new one by now, as between two tests."""
         self.closed = False
         self.cluster = self.ring = self.ring_ticket = None
-        self.heard = 0
+        self.heard = self.era = 0
         self.__init__(
             self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token, probe=True,
             zone=self.zone,
@@ -218,6 +226,7 @@ cdef class Core:
     def disconnect(self, str reason):
         """Close every link without blaming the nodes. New links are opened when they are needed."""
         cdef Link link
+        self.counters = None
         for link in list(self.links.values()):
             link.blameless = True
             self.drop(link, NotReachedError(reason))
@@ -588,6 +597,7 @@ cdef class Core:
         if self.cluster is not None and link.cluster != self.cluster and (self.agreed or link.queue):
             self.agreed = False
             return self.drop(link, RefusedError(f"{link.address} belongs to another cluster", code="wrong-cluster"))
+        self.era = max(self.era, link.era)
         if self.agreed:
             self.agree(link)
         self._health[link.address] = Health()

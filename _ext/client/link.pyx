@@ -309,7 +309,7 @@ cdef class Link:
 
     cdef int greeted(self, list item, double now) except -1:
         cdef Ticket ticket
-        cluster, self.time = read_hello(item)
+        cluster, self.time, self.era = read_hello(item)
         if self.cluster is not None and cluster != self.cluster:
             raise RefusedError(f"{self.address} belongs to another cluster, {cluster.hex()}", code="wrong-cluster")
         self.cluster = cluster

@@ -8,7 +8,7 @@ May not: know connections or nodes.
 
 from dynafast.errors import PeerProtocolError
 from dynafast.limits import FRAME_MAX, WIRE_VERSION
-from dynafast.protocol import Op, error_for
+from dynafast.protocol import Op, error_for, is_uint
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.object cimport PyObject, PyTypeObject
@@ -154,6 +154,10 @@ cdef class Receipted(Response):
         """Return all flags of the receipt."""
         return self.receipt_numbers[5]
 
+    def _told(self):
+        """Return the node's timestamp at the moment of its response."""
+        return self.told
+
     cdef int set_receipt(self, fields) except -1:
         cdef int i
         for i in range(RECEIPT_SIZE - 1):
@@ -242,7 +246,7 @@ cpdef list hello(cluster: bytes | None, token: str | None):
 
 
 cpdef tuple read_hello(list item):
-    """Return the cluster id and the hybrid time that a node states in its hello.
+    """Return the cluster id, the hybrid time and the era that a node states in its hello.
 
     Raises:
         RequestError: the node refuses the connection.
@@ -252,13 +256,13 @@ cpdef tuple read_hello(list item):
         raise _error(item)
     if len(item) == 3 and item[0] == Op.HELLO and item[1] == 0 and isinstance(item[2], dict):
         fields = item[2]
-        cluster, time = fields.get("cluster"), fields.get("time", 0)
+        cluster, time, era = fields.get("cluster"), fields.get("time", 0), fields.get("era", 0)
         if (
             fields.get("version") == WIRE_VERSION
             and isinstance(cluster, bytes) and len(cluster) == 16
-            and type(time) is int and 0 <= time < 2**64
+            and is_uint(time) and is_uint(era)
         ):
-            return cluster, time
+            return cluster, time, era
     raise PeerProtocolError("the node did not respond to the HELLO")
 
 

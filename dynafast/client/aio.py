@@ -16,6 +16,8 @@ from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
 from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
 from dynafast.client.calls.scan import Segment
+from dynafast.client.counters.aio import AsyncCounter
+from dynafast.client.counters.arguments import checked_series
 from dynafast.client.entropy import Entropy
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncSortedMap
@@ -60,7 +62,7 @@ class AsyncClient(AsyncLifecycle):
             and is given None. `get` and `put` explain them. Atomic keys, the change feed and backups ignore them.
 
     Attributes:
-        atomic: the atomic keys, with compare-and-set, counters and locks.
+        atomic: the atomic keys, with compare-and-set, increments and locks.
 
     Raises:
         ConfigError: an argument is bad.
@@ -244,7 +246,7 @@ class AsyncClient(AsyncLifecycle):
 
         Raises:
             ConflictError: the key has several values, and the client no resolver. That can happen when nodes have lost
-                sight of each other. A resolver for counters must combine the values, not choose one of them.
+                sight of each other. No resolver can merge counts: use `counter` for those.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
         return await self._run(lambda call: call.update(key, function, ttl=ttl, keep_ttl=keep_ttl, **options))
@@ -521,6 +523,14 @@ class AsyncClient(AsyncLifecycle):
         put and delete that has no context: with it, the last change of an item wins, even if that is a delete.
         """
         return AsyncSortedMap(key, self._run, ttl, overwrite=overwrite)
+
+    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> AsyncCounter:
+        """Return the counter of *key*, which takes increments wherever a put is possible. This sends no request.
+
+        It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of
+        that in the cluster's time, and old windows expire. Each length of window is a counter of its own.
+        """
+        return AsyncCounter(checked_series(key, window), self._run)
 
     def scan_items(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None

@@ -9,6 +9,7 @@ from typing import Any
 
 from dynafast._ext.client.arguments import as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
+from dynafast._ext.clock import to_seconds
 from dynafast.client.calls import Call, Step, asked
 from dynafast.client.calls.atomic import atomic_value
 from dynafast.client.results import AtomicValue
@@ -102,20 +103,29 @@ def update(
     function: Callable[[bytes | None], bytes | str],
     *,
     ttl: float | timedelta | None,
+    keep_ttl: bool = False,
     timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, bytes]:
     """Replace the value of a key by what *function* makes of it, and return that."""
+    if ttl is not None:
+        ttl_ms(ttl)  # raises for a bad one, even if it is not needed
     found = yield from read(call, key, timeout, for_update=True)
     while True:
         new = as_value((yield from asked(function, found.value)))
         try:
-            yield from change(call, key, "set", new, version=found.version, ttl=ttl)
+            lasts = _time_left(call, found) if keep_ttl and found else ttl
+            yield from change(call, key, "set", new, version=found.version, ttl=lasts)
         except RefusedError as error:
             if error.code != "conflict":
                 raise
             found = yield from read(call, key, None, for_update=True)
         else:
             return new
+
+
+def _time_left(call: Call, found: AtomicValue) -> float | None:
+    """Return the seconds until a value expires, or None. If it has expired, a write fails for its version anyway."""
+    return None if found.expires is None else max(found.expires - to_seconds(call._core.time), 0.001)
 
 
 def acquire(

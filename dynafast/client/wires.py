@@ -122,7 +122,7 @@ class Wires:
     def open(self, link: Link, locked: _Locked) -> None:
         """Begin to connect. *locked* calls a function with the driver's lock held."""
         wire = self.by_link[link] = Wire(link)
-        host, port = parse_address(link.address)
+        host, port = parse_address(self._core.endpoint(link))
         try:
             choices = _resolve(_socket.getaddrinfo, host, port, socket.AI_NUMERICHOST)
         except socket.gaierror:

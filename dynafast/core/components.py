@@ -22,6 +22,7 @@ from dynafast.core.gc.backlog import Backlog
 from dynafast.core.gc.barrier import Barriers
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
+from dynafast.core.gc.horizon import Horizon
 from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.gc.sweep import Sweep
 from dynafast.core.health.alarms import Alarms
@@ -105,6 +106,7 @@ COMPONENTS: tuple[type[Component], ...] = (
     PageCollection,
     AtomicExpiry,
     Sweep,
+    Horizon,
     Checkpoints,
     Scrub,
     Checks,

@@ -31,6 +31,10 @@ DISTANT_ONE_IN = 8
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
 EARLIER_FORMATS = (2, 2, 3, 4, 4)
 GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
+COUNTERS_ONE_IN = 4  # of the seeds that have faults, but none of `WITHOUT_COUNTERS` and no workload
+COUNTER_USERS = 3
+# The first two can lose the only copy of an item that has no history. The probes of the others account for all load.
+WITHOUT_COUNTERS = frozenset({"backup", "corrupt_file", "sick", "overload"})
 TOUR_CLIENTS_MAX = 6
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
 COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
@@ -178,6 +182,9 @@ def draw(
         options.format = _draw_format(world.random("format"), options)
         if not world.random("gc wait").randrange(GC_WAITS_ONE_IN):
             options.gc_wait_ms = TIMEOUT_MAX_MS
+    may_count = options.weights and not workloads and WITHOUT_COUNTERS.isdisjoint(options.weights)
+    if may_count and not world.random("counters").randrange(COUNTERS_ONE_IN):
+        options.counter_users = COUNTER_USERS
     return options
 
 

@@ -58,6 +58,7 @@ class Options:
     hot_users: int = 0  # who all work on one atomic key at a time, beside the clients
     visitors: int = 0  # of a web site, beside the clients
     redis_users: int = 0  # who set and delete ordinary keys, beside the clients
+    counter_users: int = 0  # programs that add to counters, beside the clients
     only_busy: bool = False  # whether overload is the only fault, and the clients' timeouts and quorums allow for it
     cold_copies: bool = False  # whether a machine that is stopped leaves a copy of its disk
     cache_bytes: int  # of the records that a node keeps in memory

@@ -38,6 +38,7 @@ from dynafast.sim.options import Options
 from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
+from dynafast.sim.workloads.counters import CounterUsers
 from dynafast.sim.workloads.hot_keys import HotKeys
 from dynafast.sim.workloads.programs import Task
 from dynafast.sim.workloads.redis_users import RedisUsers
@@ -82,7 +83,8 @@ class Simulation(SimulatedCluster):
         self._clients: list[Task] = []
         self._resets_clocks = False  # whether an operator looks for nodes that are ahead
         self._switch: Upgrader | None = None
-        self._crowds: list[HotKeys | RedisUsers | Visitors] = []  # users with keys and checks of their own
+        self._crowds: list[HotKeys | RedisUsers | Visitors | CounterUsers] = []  # they have keys and checks of their own
+        self._counter_users: CounterUsers | None = None
         self.reached: set[str] = set()
 
     def host_ended(self, host: Host) -> None:
@@ -155,6 +157,9 @@ class Simulation(SimulatedCluster):
             RedisUsers(self, self.options.redis_users),
             Visitors(self, self.options.visitors),
         ]
+        if self.options.counter_users:
+            self._counter_users = CounterUsers(self, self.options.counter_users)
+            self._crowds.append(self._counter_users)
         self._clients += [task for crowd in self._crowds for task in crowd.tasks]
         self.begin_faults()
         if not self.options.workloads:  # those account for every key
@@ -283,6 +288,8 @@ class Simulation(SimulatedCluster):
             crowd.check()
         if self.faults.keys() & set(GROUPS["clocks"]):
             clock_faults.check_recovered(self)
+        if self._counter_users is not None:
+            self._counter_users.check_setback(self.unrest)
 
     def converge(self) -> None:
         """Wait until nothing is in progress and all replicas are equal."""

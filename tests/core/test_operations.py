@@ -109,6 +109,7 @@ def test_only_these_operations_need_no_admin() -> None:
         "PUT",
         "CHANGE",
         "GET_FOR_UPDATE",
+        "HORIZON",
     }
 
 

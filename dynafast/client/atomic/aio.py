@@ -137,14 +137,16 @@ class AsyncAtomic:
         function: Callable[[bytes | None], bytes | str],
         *,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         timeout: float | timedelta | None = None,
     ) -> bytes:
         """Call *function* with the value of a key, and write what it returns. Return that.
 
         The function gets None if the key has no value. If somebody else changes the key meanwhile, it is called again
-        with the new value. *ttl*: seconds after which the new value expires; None: never.
+        with the new value. *ttl*: seconds after which the new value expires; None: never. With *keep_ttl*, an
+        existing value keeps its expiry, and *ttl* applies only to a key without a value.
         """
-        return await self._run(lambda call: update(call, key, function, ttl=ttl, timeout=timeout))
+        return await self._run(lambda call: update(call, key, function, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))
 
     async def items(
         self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None

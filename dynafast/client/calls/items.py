@@ -2,7 +2,7 @@
 
 from collections.abc import Generator, Iterable, Sequence
 from datetime import timedelta
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast._ext.client.exchange import Exchange
@@ -51,6 +51,17 @@ class Items:
                 raise BadRequestError(f"{name} does not apply to atomic items, which always use a majority")
 
 
+class RawPage(NamedTuple):
+    """A response to RANGE, with its rows as the node has sent them, and the node's timestamp."""
+
+    rows: list[Any]
+    cursor: bytes | None
+    time: int
+    primaries: int
+    fallbacks: int
+    degraded: bool
+
+
 class ItemCalls(BulkCalls, ScanCalls):
     """Pages of a range, and writes of one batch of items."""
 
@@ -83,7 +94,6 @@ class ItemCalls(BulkCalls, ScanCalls):
         """
         items.check_options(r=r, pr=pr, sloppy=sloppy, degrade=degrade)
         options = self._read_options(r, pr, sloppy, degrade)
-        sloppy = bool(options.pop("sloppy", True)) and "pr" not in options and not items.atomic
         start = None if start is None else as_bytes(start, "start")
         stop = None if stop is None else as_bytes(stop, "stop")
         if cursor is not None and not isinstance(cursor, bytes):
@@ -101,18 +111,25 @@ class ItemCalls(BulkCalls, ScanCalls):
         if limit is not None:
             options["limit"] = min(limit, RANGE_MAX_COUNT)
         self._limit(timeout)
+        rows, cursor, _, primaries, fallbacks, degraded = yield from self.raw_range(items, options)
+        if items.atomic:
+            return Page(_atomic_rows(rows, bare=bare), cursor)
+        found = listed_results(rows, primaries, self._resolver, fallbacks=fallbacks, degraded=degraded)
+        return marked_page(found, cursor, sloppy=fallbacks > 0, degraded=degraded)
+
+    def raw_range(self, items: Items, options: dict[str, object]) -> Generator[Step, Any, RawPage]:
+        """Read one page. *options* are those of RANGE, with ``sloppy`` and ``degrade`` as for a get."""
+        options = dict(options)
+        sloppy = bool(options.pop("sloppy", True)) and "pr" not in options and not items.atomic
         request = Request(Op.RANGE, (items.key,), options, timed=True)
         exchange: Exchange[Done] = Exchange(
             self._core, request, self._deadline, self._owner, key=items.head, sloppy_range=sloppy
         )
         response = yield from exchange
         match response.result:
-            case [list(rows), None | bytes() as cursor, _, primaries, *more] if is_uint(primaries):
-                if items.atomic:
-                    return Page(_atomic_rows(rows, bare=bare), cursor)
+            case [list(rows), None | bytes() as cursor, time, primaries, *more] if is_uint(primaries):
                 fallbacks = more[0] if more and is_uint(more[0]) else 0
-                found = listed_results(rows, primaries, self._resolver, fallbacks=fallbacks, degraded=response.degraded)
-                return marked_page(found, cursor, sloppy=fallbacks > 0, degraded=response.degraded)
+                return RawPage(rows, cursor, time, primaries, fallbacks, response.degraded)
         raise PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]")
 
     def put_items(

@@ -27,7 +27,7 @@ class Connection:
 
     def __init__(self, core: Core, link: Link, tls: Filter | None, changed: Callable[[], None]) -> None:
         self._core, self._link, self._tls, self._changed = core, link, tls, changed
-        self.address = link.address
+        self.address = core.endpoint(link)
 
     def opened(self, sock: object) -> None:
         """The socket is connected. It must now send the `output`."""

@@ -317,12 +317,13 @@ class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
         function: Callable[[bytes | None], bytes | str],
         *,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         **options: Unpack[Timeout],
     ) -> bytes:
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)
         return await self._run(
-            lambda call: atomic_calls.update(call, key, function, ttl=self._or_default(ttl), **options)
+            lambda call: atomic_calls.update(call, key, function, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
         )
 
 

@@ -310,11 +310,16 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
         function: Callable[[bytes | None], bytes | str],
         *,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         **options: Unpack[Timeout],
     ) -> bytes:
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)
-        return self._run(lambda call: atomic_calls.update(call, key, function, ttl=self._or_default(ttl), **options))
+        return self._run(
+            lambda call: atomic_calls.update(
+                call, key, function, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options
+            )
+        )
 
 
 def length(iterator: Iterator[object]) -> int:

@@ -181,11 +181,13 @@ class _Atomic(_View[_T]):
         function: Callable[[_T | None], _T],
         *,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         **options: Unpack[Timeout],
     ) -> _T:
         """Replace a value by what *function* makes of it, and return the new value."""
         stored = self._coder.stored(key)
-        data = self._raw.update(stored, self._coder.update_function(stored, function), ttl=ttl, **options)
+        change = self._coder.update_function(stored, function)
+        data = self._raw.update(stored, change, ttl=ttl, keep_ttl=keep_ttl, **options)
         return self._coder.decode(stored, data)
 
 

@@ -17,6 +17,7 @@ from dynafast.storage.interface import Batch, Family, Store, entries, walk
 _IDENTITY = b"identity"
 _CLOCK = b"clock"
 _STEADY = b"clock.steady"
+_ERA = b"clock.era"
 _ENTRY = b"entry/"
 _GIVEN = b"given/"
 _EPOCH = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
@@ -229,15 +230,28 @@ def save_clock(store: Store, time: int, steady_ms: int) -> None:
     store.write(batch)
 
 
+def load_era(store: Store) -> int:
+    """Return how often the time of the cluster has been set back, as far as this node knows."""
+    return int.from_bytes(store.read(Family.META, _ERA) or b"", "big")
+
+
+def save_era(store: Store, era: int) -> None:
+    """Store the era (`dynafast.core.health.timekeeper`). The caller syncs."""
+    batch = Batch()
+    batch.put(Family.META, _ERA, era.to_bytes(8, "big"))
+    store.write(batch)
+
+
 def reset_clock(store: Store, now_ms: int) -> int:
     """Set the saved time of a stopped node back to *now_ms*, and sync. Return by how many milliseconds; 0: no change.
 
-    The GC epoch, ballots and versions stay as they are. So does a saved time that is at most `_LEAD_MS` ahead, since
-    that is normal for a running node.
+    That begins a new era. The GC epoch, ballots and versions stay as they are. So does a saved time that is at most
+    `_LEAD_MS` ahead, since that is normal for a running node.
     """
     lead_ms = to_ms(load_clock(store)[0]) - now_ms
     if lead_ms <= _LEAD_MS:
         return 0
+    save_era(store, load_era(store) + 1)  # first, so that no crash leaves the earlier time in the old era
     save_clock(store, from_ms(now_ms), now_ms)
     store.sync()
     return lead_ms

@@ -12,7 +12,7 @@
   without barriers.
 
 `epochs` has the rules for entering a new GC epoch. `page_steps` sends and runs the requests that work on a page.
-`backlog` counts the garbage that is overdue.
+`backlog` counts the garbage that is overdue. `horizon` tells clients which lanes of a counter they may fold.
 
 The loops over records are compiled, and so lie in a lower layer. In ``_ext/data/``, ``index`` is the expiry index,
 ``due`` reads it in key order, ``gc`` sweeps it, and ``reaping`` verifies and deletes tombstones. In ``_ext/request/``,

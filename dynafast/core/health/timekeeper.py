@@ -9,17 +9,22 @@ the two. These are the rules:
 3. Every node follows the verified peer that is furthest ahead. So what has expired for one has soon expired for all.
 4. An unverified node whose saved time is far ahead of the cluster's is *ahead*: nobody follows it, and it coordinates
    no requests until ``dynafast reset-clock`` has been run on its data directory.
+5. Each such reset begins a new *era*, and every node adopts the highest era that it hears of. Counters need that to
+   tell the times before a reset from the same times after it.
 
 A report takes time to arrive, so it can only understate a clock. Following reports therefore does not speed time up.
 """
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster import identity
 from dynafast.core.cluster.state import ClusterState
+from dynafast.errors import StoreError
 from dynafast.protocol import is_uint
 
 MS = 1_000_000
@@ -67,11 +72,13 @@ class Timekeeper(BackgroundTask):
 
     Attributes:
         unverified: the ids of the peers whose clock was not verified at their last report.
+        era: the highest one that this node has stored.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.unverified: set[bytes] = set()
+        self.era = identity.load_era(cluster.store)
         self._clock = cluster.clock
         self._reports: dict[bytes, _ClockReport] = {}
         self._hosts = 0
@@ -97,10 +104,15 @@ class Timekeeper(BackgroundTask):
         self._check_gap()
         clock = self._clock
         own = [clock.steady_ms, clock.system_ms, clock.verified, self.cluster.replica.epoch]
-        return {"time": 0 if clock.ahead else clock.now(), **({"clock": own} if to_peer else {})}
+        fields: dict[str, object] = {"time": 0 if clock.ahead else clock.now(), **({"clock": own} if to_peer else {})}
+        return fields | {"era": self.era} if self.era else fields
 
     def hear(self, peer: Peer, fields: dict[Any, Any], requested_ns: int) -> None:
         """Take in the `report` of a peer, which it has made at *requested_ns* or later."""
+        if is_uint(era := fields.get("era")) and self.era < era < 2**63:
+            with suppress(StoreError):  # the next heartbeat brings it again
+                identity.save_era(self.cluster.store, era)
+                self.era = era
         time = fields.get("time")
         if not is_uint(time):
             return

@@ -11,7 +11,7 @@ from typing import Any
 from dynafast._ext.clock import to_ms
 from dynafast._ext.codec import frame
 from dynafast.core.cluster.entries import Entry
-from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock
+from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock, save_era
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage, save_stage
 from dynafast.errors import PeerProtocolError, RefusedError
@@ -135,6 +135,8 @@ def enter(store: Store, entry: Entry, response: dict[str, Any]) -> Identity:
     members = [*_entries_in(response), entry]
     if is_uint(time := response.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
         save_clock(store, time, to_ms(time))
+    if is_uint(era := response.get("era")) and era < 2**63:
+        save_era(store, era)
     return _remember(
         store, Identity(node=entry.id, facts=facts), members, number=number, stage=stage if is_uint(stage) else 0
     )

@@ -10,6 +10,7 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.identity import load_era
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.membership.gossip import PERIOD_NS, Gossip
@@ -189,6 +190,8 @@ class JoinServer(BackgroundTask):
         response["stage"] = int(self.runner.component(FormatSwitch).stage)
         if predecessor is not None:
             response["replaced"] = predecessor.id
+        if era := load_era(self.cluster.store):
+            response["era"] = era
         connection.reply(id, {**response, "time": from_ms(self.cluster.clock.steady_ms)})
         self.runner.trace("join.admitted", name=name)
 

@@ -7,6 +7,7 @@ that has seen that one, has an intact and synced copy on another disk.
 from collections.abc import Sequence
 
 from dynafast._ext.data.atomic import ACCEPTED
+from dynafast.client.counters.layout import counter_head
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.history import KeyHistory, joined
@@ -60,7 +61,18 @@ class Budget:
 
     def allows_loss(self, host: Host, keys: "list[KeyHistory] | None" = None) -> bool:
         """Whether a machine may lose its records of *keys* (None: of all)."""
+        if keys is None and self._sim.options.counter_users and not self._spares_counters(host):
+            return False
         return all(self._spared(host, history) for history in self._sim.histories if keys is None or history in keys)
+
+    def _spares_counters(self, host: Host) -> bool:
+        """Whether other disks have all that the disk of *host* has of counters, acknowledged or not."""
+        keys = [key for object_key in host.disk.object_keys() if counter_head(key := object_key[8:])]
+        return all(
+            self._elsewhere(host, key).get(actor, 0) >= counter
+            for key in keys
+            for actor, counter in covered(host, key, durable=False).items()
+        )
 
     def has_other_copy(self, host: Host, history: KeyHistory) -> bool:
         """Whether another machine with a seat of a key has an intact record of it, acknowledged or not.
@@ -93,10 +105,7 @@ class Budget:
         here = covered(host, history.key, durable=False)
         if not here:
             return True
-        elsewhere: dict[int, int] = {}
-        for other in self._others(host):
-            if self.serves(other, history.key) or (not seated and self._keeps(other, stored_as(history.key), host)):
-                elsewhere = joined(elsewhere, covered(other, history.key, durable=True))
+        elsewhere = self._elsewhere(host, history.key, seated=seated)
         if self._sim.options.w == 1 or self._sim.options.habits.odd_quorum or len(self._together) > 1:
             # The response to a write that only the lost disks have may be on its way to the client.
             alone = any(elsewhere.get(actor, 0) < counter for actor, counter in here.items())
@@ -109,6 +118,14 @@ class Budget:
             for actor, counter in write.dots
             if here.get(actor, 0) >= counter
         )
+
+    def _elsewhere(self, host: Host, key: bytes, *, seated: bool = False) -> dict[int, int]:
+        """Return what the synced records of a key cover on the other disks. See `_spared` for *seated*."""
+        elsewhere: dict[int, int] = {}
+        for other in self._others(host):
+            if self.serves(other, key) or (not seated and self._keeps(other, stored_as(key), host)):
+                elsewhere = joined(elsewhere, covered(other, key, durable=True))
+        return elsewhere
 
     def _keeps(self, other: Host, key: bytes, host: Host) -> bool:
         """Whether *other*, which has no seat of an object key, keeps its record as a hint for a machine besides *host*.

@@ -1,0 +1,128 @@
+"""Adds to a client's lane (rules 1 to 3 of docs/internals/counters.md)."""
+
+from copy import copy
+from dataclasses import dataclass
+
+from dynafast._ext.client.exchange import Wait
+from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
+from dynafast.client.calls import Call
+from dynafast.client.counters.layout import Lane, Window, encode
+from dynafast.client.counters.memory import Memory, memory_of
+from dynafast.client.counters.requests import CounterSteps, Options, left_s, put
+from dynafast.client.results import PutResult
+from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError, WriteUncertainError
+
+UNCONFIRMED = "outcome unknown: the increment counts at most once, so adding it again may count it twice"
+
+
+@dataclass(slots=True)
+class Increments:
+    """The increments that share one put of a lane, and its outcome.
+
+    Attributes:
+        amount: their sum.
+        is_open: whether further increments may join.
+        lane: the lane with that sum in it, once a put of it may have been sent.
+        outcome: the acknowledgement or the error; None while a caller that has time left should try.
+    """
+
+    amount: int = 0
+    is_open: bool = True
+    lane: Lane | None = None
+    outcome: PutResult | DynafastError | None = None
+
+
+def add_to_lane(call: Call, window: Window, amount: int, options: Options) -> CounterSteps[tuple[PutResult, bool]]:
+    """Rule 2: a lane has one put in flight. The increments that wait meanwhile share the next one.
+
+    Return the acknowledgement, and whether this call has sent the first put of a new lane.
+    """
+    core = call._core
+    key = window.id + repr(options).encode() if options else window.id  # other quorums need a put of their own
+    batches = memory_of(core).batches
+    batch: Increments | None = batches.get(key)
+    if batch is None or not batch.is_open:
+        batches.keep(key, batch := Increments())
+    turn = core.take_turn(key, call._owner)
+    batch.amount += amount
+    try:
+        while not turn.settled and call.has_time(0.0) and not core.closed:
+            yield Wait(call._deadline, turn)
+        if batch.outcome is None and (turn.settled or core.closed):
+            written = yield from _send(call, window, key, batch, options)
+            return written, batch.lane is not None and batch.lane.number == 1
+    finally:
+        if batch.lane is None:  # nothing was sent, so the others continue without this increment
+            batch.amount -= amount
+        core.end_turn(key, turn)
+    if isinstance(batch.outcome, PutResult):
+        return batch.outcome, False
+    if batch.outcome is not None:
+        raise copy(batch.outcome)
+    if batch.lane is None:
+        raise OverloadedError("timed out behind this client's earlier increments of the counter: nothing was counted")
+    raise WriteUncertainError(UNCONFIRMED)
+
+
+def _send(call: Call, window: Window, key: bytes, batch: Increments, options: Options) -> CounterSteps[PutResult]:
+    """Put the lane of a batch. If the caller is cancelled or runs out of time, the next one in the batch continues.
+
+    The lane is out of the memory meanwhile. It returns only with a known outcome, so it never has two writers.
+    """
+    memory, before = memory_of(call._core), None
+    batch.is_open = False
+    if batch.lane is None:
+        before = _take_lane(call, memory, window, key)
+        batch.lane = before._replace(number=before.number + 1, total=before.total + batch.amount)
+    lane = batch.lane
+    try:
+        written = yield from put(call, window, lane.name, encode((lane.number, lane.total)), lane.context, options)
+    except (WriteUncertainError, PeerProtocolError):
+        raise
+    except DynafastError as error:
+        if before is None:  # the refusal of a retry says nothing about the first attempt
+            batch.outcome = WriteUncertainError(f"{UNCONFIRMED}: {error}")
+            raise batch.outcome from error
+        batch.lane, batch.outcome = None, error if call.has_time(0.0) else None
+        memory.lanes.keep(key, after_refusal(before, lane))
+        raise
+    if not (is_in_time(window, lane, to_ms(written._told())) and is_in_era(lane, memory_of(call._core))):
+        batch.outcome = WriteUncertainError(f"{UNCONFIRMED}: the cluster's time has stepped while it was in flight")
+        raise batch.outcome
+    if before is not None and written.context is not None:  # without a context, the next put would add a sibling
+        memory.lanes.keep(key, lane._replace(context=written.context))
+    batch.outcome = written
+    return written
+
+
+def _take_lane(call: Call, memory: Memory, window: Window, key: bytes) -> Lane:
+    """Rule 1: return the client's lane, or a new one if that could end before the call does."""
+    tuning, lane = window.series.tuning, memory.lanes.pop(key, None)
+    done_by = memory.time() + int(1000 * left_s(call)) + tuning.lease_min_ms // 5
+    if lane is not None and lane.end >= done_by:
+        return lane
+    lease_ms = min(max(int(1000 * (call.after(0) - memory.born)), tuning.lease_min_ms), tuning.lease_max_ms)
+    return new_lane(call, window, done_by + lease_ms if window.series.folds else window.expiry, memory.era)
+
+
+def new_lane(call: Call, window: Window, end: int, era: str) -> Lane:
+    """Return a lane that no other client has."""
+    return window.new_lane(end, era, call._core.random.getrandbits(64))
+
+
+def after_refusal(before: Lane, _refused: Lane) -> Lane:
+    """Rule 2: a refused amount is taken out again, or the next put would count it."""
+    return before
+
+
+def is_in_time(window: Window, lane: Lane, told: int) -> bool:
+    """Rule 3: whether a node has responded before the lane's end, so that no seal can have missed the put.
+
+    A response from long before the window shows that the client's time was wrong.
+    """
+    return window.start - MAX_OFFSET_MS <= told <= lane.end
+
+
+def is_in_era(lane: Lane, memory: Memory) -> bool:
+    """Rule 3: whether the time has not been set back since the lane began. A seal from before that may cover it."""
+    return lane.era == memory.era

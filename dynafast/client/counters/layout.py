@@ -1,0 +1,187 @@
+"""The items of a counter. This is a stored format, which docs/internals/counters.md describes.
+
+All times are milliseconds of the cluster's time.
+"""
+
+import json
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from dynafast._ext.keys import item_start
+from dynafast.client.calls.items import Items
+from dynafast.errors import RefusedError
+from dynafast.protocol import ITEM_PREFIX
+
+MARK = b"#counter/"  # sorts before letters and digits, so the last item of a key tells whether it has others
+BASE, ZERO = b"base", b"zero"  # these sort after the lanes, whose names begin with a digit
+NEVER = 10**15 - 1  # later than any time
+GRACE_MS = 90_000  # a window's items outlast its last read by this much, which exceeds the timeout of any call
+NAME_MAX = 100
+
+
+class Tuning(NamedTuple):
+    """When lanes end and are folded. Only tests and the simulator change it.
+
+    Attributes:
+        lease_min_ms, lease_max_ms: between these, a new lane lasts as long as its client has been counting.
+        margin_ms: a summary covers only lanes that ended this long ago.
+        delay_ms: between a seal and the deletion of its lanes. Windows that are no longer than this are never folded.
+        pause_s: between two folds of a counter by one client, unless the first has left work.
+        ripe_count: so many ended lanes are worth a fold.
+        page_count: lanes in one request.
+        folded_count, deleted_count: the most lanes that one call folds, and that it deletes.
+    """
+
+    lease_min_ms: int = 5_000
+    lease_max_ms: int = 3_600_000
+    margin_ms: int = 90_000
+    delay_ms: int = 600_000
+    pause_s: float = 10.0
+    ripe_count: int = 16
+    page_count: int = 1000
+    folded_count: int = 1000
+    deleted_count: int = 128
+
+
+class Fold(NamedTuple):
+    """What the base says of the lanes of one era. Of concurrent folds, the largest tuple counts.
+
+    Attributes:
+        sealed, sealed_total: the lanes that end by *sealed* add up to exactly *sealed_total*.
+        cut, total: readers take *total* in place of the lanes that end by *cut*. Beyond *sealed*, that is a summary.
+        old, since: the lanes that end by *old* have been sealed since *since*, and wait for their deletion.
+    """
+
+    sealed: int = 0
+    cut: int = 0
+    since: int = 0
+    old: int = 0
+    sealed_total: int = 0
+    total: int = 0
+
+
+Base = dict[str, Fold]  # by era
+
+
+class Zero(NamedTuple):
+    """The total that the last reset has taken away. Of concurrent resets, the largest tuple counts."""
+
+    generation: int = 0
+    time: int = 0
+    total: int = 0
+
+
+class Lane(NamedTuple):
+    """The running total of one client. It takes increments until *end*, and *number* counts its puts."""
+
+    name: bytes
+    end: int
+    era: str
+    number: int = 0
+    total: int = 0
+    context: bytes | None = None
+
+
+class Series:
+    """The windows of one counter. A permanent counter has the length 0, and a single window."""
+
+    __slots__ = ("items", "length_ms", "tuning")
+
+    def __init__(self, key: bytes | str, length_ms: int = 0, tuning: Tuning | None = None) -> None:
+        self.items, self.length_ms, self.tuning = Items(key, atomic=False), length_ms, tuning or Tuning()
+        self.items.wire_key(bytes(NAME_MAX))  # raises if the key is too long
+
+    @property
+    def folds(self) -> bool:
+        """Whether lanes end before their window expires, so that they can be folded."""
+        return not 0 < self.length_ms <= self.tuning.delay_ms
+
+    def window_at(self, time: int) -> "Window":
+        """Return the window in which a time lies."""
+        return Window(self, time - time % self.length_ms if self.length_ms else 0)
+
+
+class Window:
+    """The names of the items that hold one count.
+
+    Attributes:
+        start: when the window begins.
+        expiry: when all its items expire, which is after the next window; `NEVER` for a permanent counter.
+        id: tells it from all other windows of all keys.
+    """
+
+    __slots__ = ("expiry", "id", "prefix", "series", "start")
+
+    def __init__(self, series: Series, start: int) -> None:
+        self.series, self.start = series, start
+        self.expiry = start + 2 * series.length_ms + GRACE_MS if series.length_ms else NEVER
+        self.prefix = b"%s%d/%d/" % (MARK, series.length_ms, start)
+        self.id = series.items.head + self.prefix
+
+    def after(self, end: int) -> bytes:
+        """Return the name at which the lanes begin that end later than *end*. For `NEVER`, that is the base."""
+        return self.prefix + (BASE if end >= NEVER else b"%015d" % (end + 1))
+
+    def new_lane(self, end: int, era: str, id: int) -> Lane:
+        """Return an empty lane. *id* is a random number of 64 bits."""
+        return Lane(b"%s%015d/%s/%016x" % (self.prefix, end, era.encode(), id), end, era)
+
+    def read_lane(self, name: bytes, values: Iterable[bytes], context: bytes | None) -> Lane:
+        """Return a stored lane. Of its siblings, the latest put counts. Raises ValueError or TypeError."""
+        end, era, _ = name[len(self.prefix) :].decode().split("/")
+        number, total = latest(_numbers(json.loads(value)) for value in values)
+        return Lane(name, int(end), era, number, total, context)
+
+
+def era_name(cluster: bytes, number: int) -> str:
+    """Return the name of an era: a period in which the time of one cluster has not been set back."""
+    return f"{cluster[:4].hex()}.{number}"
+
+
+def is_later_era(era: str, other: str) -> bool:
+    """Whether *era* follows *other* in the same cluster."""
+    (cluster, _, number), (other_cluster, _, other_number) = era.partition("."), other.partition(".")
+    return cluster == other_cluster and int(number) > int(other_number)
+
+
+def encode(value: Base | tuple[int, ...]) -> bytes:
+    """Return the value of an item."""
+    return json.dumps(value, separators=(",", ":"), sort_keys=True).encode()
+
+
+def latest(siblings: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
+    """Return the sibling of a lane that has the highest number."""
+    return max(siblings)
+
+
+def read_base(values: Iterable[bytes]) -> Base:
+    """Return the merge of the siblings of a base. Raises ValueError or TypeError."""
+    base: Base = {}
+    for value in values:
+        for era, numbers in dict(json.loads(value)).items():
+            base[era] = max(base.get(era, Fold()), Fold._make(_numbers(numbers)))
+    return base
+
+
+def read_zero(values: Iterable[bytes]) -> Zero:
+    """Return the sibling of a zero that counts. Raises ValueError or TypeError."""
+    return max(Zero._make(_numbers(json.loads(value))) for value in values)
+
+
+def counter_head(stored_key: bytes) -> bytes | None:
+    """Return what the stored keys of all items of a counter begin with, if this is one of them; otherwise None."""
+    start = item_start(stored_key) if MARK in stored_key and stored_key.startswith(ITEM_PREFIX) else 0
+    return stored_key[:start] if start and stored_key.startswith(MARK, start) else None
+
+
+def foreign_item(series: Series, name: bytes) -> RefusedError:
+    """Return the error for a key that has an item which no counter has written."""
+    key = bytes(series.items.key)
+    message = f"the key {key!r:.80} has the item {name!r:.80}, which is no part of a counter"
+    return RefusedError(f"{message}: choose another key, or delete that item", code="wrong-type")
+
+
+def _numbers(value: object) -> tuple[int, ...]:
+    if not isinstance(value, list) or not all(type(number) is int for number in value):
+        raise TypeError("not a list of integers")
+    return tuple(value)

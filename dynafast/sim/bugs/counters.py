@@ -1,0 +1,113 @@
+"""The injected bugs of counters, by the numbers of their rules in docs/internals/counters.md."""
+
+from collections.abc import Callable
+from typing import Any
+
+from dynafast._ext.request.view import Peer
+from dynafast.client.calls import Call
+from dynafast.client.counters import adding, calls, folding, layout, reading, requests
+from dynafast.client.counters.adding import Increments
+from dynafast.client.counters.layout import NEVER, Fold, Series, Window
+from dynafast.client.counters.requests import CounterSteps, Options, View
+from dynafast.core.cluster import identity
+from dynafast.core.gc import horizon
+from dynafast.core.gc.horizon import Horizon
+from dynafast.sim.bugs.patches import Function, around, instead, nothing, showing, skipped
+
+
+def _in_a_new_lane(send: Function, call: Call, window: Window, key: bytes, batch: Increments, *rest: object) -> object:
+    batch.lane = None
+    return send(call, window, key, batch, *rest)
+
+
+def _with_the_first_base(scan: Function, call: Call, head: View, *rest: object) -> CounterSteps[View]:
+    view: View = yield from scan(call, head, *rest)
+    view.base = head.base
+    return view
+
+
+def _with_the_last_zero(scan: Function, call: Call, head: View, options: Options, *rest: object) -> CounterSteps[View]:
+    view: View = yield from scan(call, head, options, *rest)
+    view.zero = (yield from requests.scan(call, head.window, options, NEVER)).zero
+    return view
+
+
+def _only_reachable(members: Function, self: Horizon) -> list[Peer]:
+    return [peer for peer in members(self) if peer.me or peer.usable]
+
+
+def _without_saving(_self: Horizon, saved: Callable[[], None], _failed: object) -> None:
+    saved()
+
+
+def _from_the_summary(sealed: Function, one: Fold, *rest: object) -> object:
+    return sealed(one._replace(sealed=one.cut, sealed_total=one.total), *rest)
+
+
+def _by_an_increment(call: Call, series: Series, to: int) -> CounterSteps[Any]:
+    view = yield from calls.read(call, series, {})
+    return (yield from calls.add(call, series, to - view.value(), {}))[1]
+
+
+def _whatever_the_era(base: layout.Base, _era: str, mark: str) -> int:
+    return min((getattr(one, mark) for one in base.values()), default=0)
+
+
+miscounts = showing("counted-once")
+BUGS = {
+    # Rules 1 to 3: lanes
+    "lane-is-shared": miscounts(
+        "counter-on-both-sides", instead(adding, "new_lane", lambda _call, window, end, era: window.new_lane(end, era, 0))
+    ),
+    "refused-amount-stays": miscounts(
+        "increment-refused-between-two-others", instead(adding, "after_refusal", lambda _before, refused: refused)
+    ),
+    "retry-in-new-lane": miscounts("shared-put-outlasts-its-sender", around(adding, "_send", _in_a_new_lane)),
+    "largest-total-wins": miscounts(
+        "old-total-returns-as-a-sibling", instead(layout, "latest", lambda of: max(of, key=lambda one: one[1]))
+    ),
+    "ack-after-lane-ends": miscounts(
+        "increment-after-its-lane-was-sealed", instead(adding, "is_in_time", lambda *_: True)
+    ),
+    # Rule 4: reads
+    "base-before-lanes": miscounts(
+        "lanes-deleted-during-a-read", around(reading, "_scan_after_head", _with_the_first_base)
+    ),
+    "zero-after-lanes": miscounts("reset-during-a-read", around(reading, "_scan_after_head", _with_the_last_zero)),
+    "read-ignores-earlier-cut": miscounts("counter-across-a-clock-reset", instead(reading, "is_listed", lambda *_: True)),
+    # Rule 5: the horizon
+    "horizon-ignores-hints": miscounts("increment-waits-as-a-hint", instead(horizon, "is_drained", lambda _of: True)),
+    "horizon-skips-dead-members": miscounts(
+        "increment-waits-on-dead-fallbacks", around(Horizon, "_members", _only_reachable)
+    ),
+    "promise-is-not-saved": miscounts(
+        "nodes-restart-after-their-promise", instead(Horizon, "_save_clock", _without_saving)
+    ),
+    "horizon-beyond-promises": showing("counted-once", "counter-serves: in the future")(
+        "open-lane-beside-a-seal", around(horizon, "lowest", lambda lowest, promises: lowest(promises) + 60_000)
+    ),
+    # Rules 6 to 8: folds
+    "seal-from-a-quorum": miscounts(
+        "increment-on-one-replica", *(instead(folding, name, lambda _n: {}) for name in ("read_by_all", "written_to_all"))
+    ),
+    "seal-builds-on-summary": miscounts(
+        "increment-waits-on-dead-fallbacks", around(folding, "sealed", _from_the_summary)
+    ),
+    "lanes-deleted-at-once": miscounts("copy-during-a-seal", instead(folding, "deletable", lambda one, *_: one.sealed)),
+    "no-summary": showing("story: needs no lanes")(
+        "increment-waits-on-dead-fallbacks", instead(folding, "summarise", skipped(False))
+    ),
+    "sloppy-summary": miscounts("summary-on-the-small-side", instead(folding, "STRICT", {})),
+    "future-summary-counts": miscounts("summary-from-the-future", instead(requests, "trusted", lambda one, _now: one)),
+    # Rules 9 and 10: resets and windows
+    "reset-by-an-increment": miscounts("concurrent-resets", instead(calls, "reset", _by_an_increment)),
+    "lane-has-own-ttl": miscounts("window-keeps-its-early-increments", instead(requests, "ttl_ms", lambda *_: 5000)),
+    # Rule 11: eras
+    "reset-clock-keeps-era": showing("counted-once", "counter-serves: in the future")(
+        "counter-across-a-clock-reset", instead(identity, "save_era", nothing)
+    ),
+    "ack-across-eras": miscounts("counter-across-a-clock-reset", instead(adding, "is_in_era", lambda *_: True)),
+    "cut-holds-for-all-eras": miscounts(
+        "counter-across-a-clock-reset", instead(reading, "first_unfolded", _whatever_the_era)
+    ),
+}

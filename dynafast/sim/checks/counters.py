@@ -1,0 +1,108 @@
+"""The history of a counter, and the check of each read. It knows only what clients asked and were told.
+
+Increment number i adds or subtracts 16**i. So the digits of a value tell how often each increment was counted.
+"""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from dynafast._ext.clock import to_ms
+from dynafast.client.counters.layout import GRACE_MS, Series, Window
+from dynafast.client.counters.requests import View
+from dynafast.client.results import PutResult
+from dynafast.protocol import Op
+from dynafast.sim.checks import excuses
+from dynafast.sim.checks.clocks import NEVER
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.machines.cluster import SimulatedCluster
+
+Outcome = Literal["in flight", "acknowledged", "uncertain", "refused"]
+
+
+@dataclass(slots=True)
+class CounterCall:
+    """An increment or a reset.
+
+    Attributes:
+        amount: 0 for a reset.
+        window: the start of the window in which it was acknowledged.
+        is_strict: whether every later strict read must see it.
+    """
+
+    amount: int
+    began_ns: int
+    ended_ns: int = NEVER
+    outcome: Outcome = "in flight"
+    window: int | None = None
+    is_strict: bool = False
+
+    def is_acknowledged_by(self, ns: int) -> bool:
+        """Whether its caller had the acknowledgement before a time."""
+        return self.outcome == "acknowledged" and self.ended_ns < ns
+
+
+class CounterHistory:
+    """The calls on one counter. *keeps_quorums*: no fault of the run takes an acknowledged write from a replica."""
+
+    def __init__(self, sim: SimulatedCluster, series: Series, *, keeps_quorums: bool = True) -> None:
+        self._sim, self.series = sim, series
+        self._overlaps = keeps_quorums and sim.options.r + sim.options.w > sim.options.replicas
+        self.increments: list[CounterCall] = []
+        self.resets: list[CounterCall] = []
+
+    def begin_increment(self, sign: int) -> CounterCall:
+        """Note an increment. Its amount is that of no other."""
+        self.increments.append(call := CounterCall(sign << 4 * len(self.increments), self._sim.world.now))
+        return call
+
+    def begin_reset(self) -> CounterCall:
+        """Note a reset to zero."""
+        self.resets.append(call := CounterCall(0, self._sim.world.now))
+        return call
+
+    def fail(self, call: CounterCall, *, is_uncertain: bool) -> None:
+        """Note that a call has raised an error."""
+        call.outcome, call.ended_ns = "uncertain" if is_uncertain else "refused", self._sim.world.now
+
+    def acknowledge(self, call: CounterCall, written: PutResult, window: Window | None = None) -> None:
+        """Note a success. A summary may hide it for a while if the node's time lagged by more than the margin."""
+        sim, receipt = self._sim, written.receipt
+        call.outcome, call.ended_ns, call.window = "acknowledged", sim.world.now, window and window.start
+        is_timely = to_ms(sim.clocks.latest_time() - written._told()) < self.series.tuning.margin_ms
+        is_quorum = excuses.is_strict(sim, Op.PUT, [*receipt[:5], 0]) and not receipt.degraded
+        call.is_strict = is_timely and is_quorum
+
+    def check(self, view: View, began_ns: int, *, is_final: bool = False) -> None:
+        """Check the value of a read. One that *is_final* comes after the cluster has converged."""
+        is_fresh = self._overlaps and not view.is_sloppy
+        is_kept = to_ms(self._sim.clocks.latest_time()) < view.window.expiry - GRACE_MS // 4
+        rest = view.value()
+        for number, increment in enumerate(self.increments):
+            rest, digit = divmod(rest + 8, 16)
+            count = digit - 8 if increment.amount > 0 else 8 - digit
+            is_due = is_kept and increment.is_acknowledged_by(began_ns)
+            is_due &= is_final or (is_fresh and increment.is_strict)
+            if increment.outcome == "refused" or increment.window not in (None, view.window.start):
+                allowed = {0}
+            else:
+                allowed = self._allowed(increment, began_ns, is_due=is_due, is_fresh=is_fresh)
+            if count not in allowed:
+                what = f"increment {number} of {bytes(self.series.items.key)!r}, which was {increment.outcome}"
+                raise ViolationError("counted-once", f"a read counts {what}, {count} times, not {sorted(allowed)}")
+        if rest:
+            raise ViolationError("counted-once", "a read counts an increment that nobody has made")
+
+    def _allowed(self, increment: CounterCall, began_ns: int, *, is_due: bool, is_fresh: bool) -> set[int]:
+        """Return how often a read may count an increment. That is -1 if it lacks one that a reset has taken away."""
+        resets = [reset for reset in self.resets if reset.outcome != "refused"]
+        rivals = [reset for reset in resets if reset.ended_ns >= increment.began_ns]
+        if not rivals:
+            return {1} if is_due else {0, 1}
+
+        def precedes(some: list[CounterCall]) -> bool:
+            return is_fresh and increment.is_strict and all(increment.ended_ns < reset.began_ns for reset in some)
+
+        done = [reset.began_ns for reset in resets if reset.is_acknowledged_by(began_ns)]
+        if done and precedes([one for one in resets if not one.is_acknowledged_by(max(done))]):  # these may have won
+            return {0}
+        return {0, 1} if is_due or precedes(rivals) else {-1, 0, 1}

@@ -1,0 +1,378 @@
+"""Scenarios of `dynafast.client.counters`: each increment counts once, whatever happens between two steps of a rule."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from dynafast._ext.client.exchange import Exchange
+from dynafast.client.counters import folding
+from dynafast.client.counters.layout import NEVER, Series, Tuning, encode, era_name
+from dynafast.client.counters.requests import View, scan
+from dynafast.core.background.packing import pack
+from dynafast.errors import DynafastError
+from dynafast.protocol import Op
+from dynafast.sim.checks.counters import CounterHistory
+from dynafast.sim.faults.clock_faults import reset_clock
+from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.world import SECOND
+from dynafast.sim.scenarios.cluster import ScenarioCluster
+from dynafast.sim.workloads.counters import QUICK, Counting
+from dynafast.sim.workloads.programs import Script, Sleep
+
+MANUAL = QUICK._replace(ripe_count=10**6, pause_s=0, page_count=100)  # no read folds by itself
+ENDED_S = 3  # by then, the lane of an increment has ended
+HOUR_MS = 3_600_000
+
+
+class Tally(ScenarioCluster):
+    """Five nodes and one counter, which must be exact at the end."""
+
+    def begin(self) -> None:
+        """See `ScenarioCluster`."""
+        super().begin()
+        self._programs = 0
+        self.use(MANUAL)
+        self.replicas, self.fallbacks = self.holders(self.series.items.head), self.others(self.series.items.head)
+
+    def use(self, tuning: Tuning, length_ms: int = 0) -> None:
+        """Choose the counter."""
+        self.series = Series("views", length_ms, tuning)
+        self.window, self.counted = self.series.window_at(0), CounterHistory(self.sim, self.series)
+
+    def program(self, *reached: Host) -> Counting:
+        """Return a new program that reaches these nodes, or all."""
+        self._programs += 1
+        program = Counting(self.sim, f"program{self._programs}", timeout_ms=30_000)
+        program.place = program.name
+        for host in self.besides(*reached) if reached else ():
+            self.sim.network.block(program.place, host.name)
+        return program
+
+    def add(self, program: Counting | None = None, *, expected: str = "acknowledged", **options: Any) -> None:
+        """Add to the counter, by default from a new program."""
+        program = program or self.program()
+        with suppress(DynafastError):  # unreachable nodes must not use up the time of the increment
+            program.call(lambda call: call.status())
+        outcome = program.finish(program.add(self.counted, **{"timeout_s": 2} | options))
+        self.expect(outcome == expected or not expected, f"the increment is {expected}, not {outcome}")
+
+    def read(self, program: Counting | None = None, **options: Any) -> View:
+        """Read the counter, and check its value."""
+        program = program or self.program()
+        view = program.finish(program.read(self.counted, **options))
+        assert isinstance(view, View)
+        return view
+
+    def horizon(self, host: Host) -> folding.Horizon | None:
+        """Ask a node for the horizon."""
+        found = self.ok(host, Op.HORIZON)
+        if found["time_ms"] is None:
+            return None
+        return folding.Horizon(found["time_ms"], era_name(self.sim.facts.cluster, found["era"]), found["replicas"])
+
+    def attempt(self, begin: Callable[..., Any], *reached: Host) -> None:
+        """Run a fold in a new program. It may fail."""
+        program = self.program(*reached)
+        with suppress(DynafastError):
+            program.call(lambda call: call.status())
+            program.call(begin)
+
+    def seal(self, at: Host | None = None) -> bool:
+        """Let all lanes end, and seal them if a node has a horizon. Return whether it has."""
+        self.wait(ENDED_S)
+        if (horizon := self.horizon(at or self.replicas[0])) is not None:
+            self.attempt(lambda call: folding.seal(call, self.window, horizon))
+        return horizon is not None
+
+    def summarise(self, *reached: Host, ahead_ms: int = 0) -> None:
+        """Let all lanes end, and summarise them."""
+        self.wait(ENDED_S + 1)
+        cut = folding.summary_cut(self.replicas[0].node.cluster.clock.steady_ms + ahead_ms, self.series.tuning)
+        self.attempt(lambda call: folding.summarise(call, self.window, cut), *reached)
+
+    def read_around(self, program: Counting, requests: int, meanwhile: Callable[[], object]) -> None:
+        """Let a read stand still after so many requests."""
+
+        def interrupted() -> Script[None]:
+            exchanges: list[object] = []
+            for step in program.read(self.counted):
+                yield step
+                if isinstance(step, Exchange) and step.settled and step not in exchanges:
+                    exchanges.append(step)
+                    if len(exchanges) == requests:
+                        yield Sleep(20 * SECOND)
+
+        task = program.spawn(interrupted())
+        self.wait(0.5)
+        meanwhile()
+        self.expect(not task.done, "the read is still in progress")
+        self.until(lambda: task.done, "the read ends")
+        self.expect(task.error is None, f"the read succeeds: {task.error}")
+
+    def step_clocks(self, skew_ms: int) -> None:
+        """Step all system clocks, and let the cluster follow if it can."""
+        for host in self.hosts:
+            host.set_clock(skew_ms)
+        self.wait(2)
+
+    def finish(self) -> None:
+        """See `ScenarioCluster`."""
+        for host in self.hosts:
+            host.starved = False
+        self.heal()
+        program = self.program()
+        program.finish(program.check_windows(self.counted))
+        super().finish()
+
+
+# ---- lanes
+
+
+def counter_on_both_sides(tally: Tally) -> None:
+    """Both sides of a partition add to a window, and each reads its own increments. Afterwards all of them count."""
+    tally.use(MANUAL._replace(delay_ms=HOUR_MS), HOUR_MS)
+    small = [tally.replicas[0], tally.fallbacks[0]]
+    tally.cut_off(small)
+    for side in (small, tally.besides(*small)):
+        program = tally.program(*side)
+        for _ in range(3):
+            tally.add(program, timeout_s=10)
+        shown = tally.read(program).value()
+        own = sum(increment.amount for increment in tally.counted.increments[-3:])
+        tally.expect(shown == own, "a side reads its own increments")
+
+
+def increment_refused_between_two_others(tally: Tally) -> None:
+    """The lane's next put must not contain an amount that was refused."""
+    tally.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
+    program = tally.program()
+    tally.add(program, pw=3)
+    tally.take_down(tally.replicas[2])
+    tally.add(program, expected="refused", pw=3)
+    tally.heal()
+    tally.add(program, pw=3)
+
+
+def shared_put_outlasts_its_sender(tally: Tally) -> None:
+    """Two increments share a put, whose sender runs out of time. The other one sends it again, to the same lane."""
+    program = tally.program()
+    tally.add(program)
+    for host in tally.hosts:
+        host.slow = 400
+    first = program.spawn(program.add(tally.counted))
+    tally.wait(0.001)
+    later = [program.spawn(program.add(tally.counted, timeout_s=limit_s)) for limit_s in (0.6, 5)]
+    tally.as_soon_as(lambda: first.done, "the first increment ends")
+    for host in tally.hosts:
+        host.slow = 3000
+    tally.until(lambda: all(task.done for task in later), "the other increments end")
+    outcomes = [task.result for task in later]
+    tally.expect(outcomes == ["uncertain", "acknowledged"], f"only the sender's outcome is unknown: {outcomes}")
+
+
+def old_total_returns_as_a_sibling(tally: Tally) -> None:
+    """A stranded retry brings back an earlier total of a lane, which is higher than the present one."""
+    tally.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
+    program = tally.program()
+    tally.add(program)
+    [first] = tally.read().lanes
+    tally.add(program, sign=-1)
+    key, value = tally.series.items.wire_key(first.name), encode((first.number, first.total))
+    program.call(lambda call: call.put(key, value))
+
+
+def increment_after_its_lane_was_sealed(tally: Tally) -> None:
+    """A client misses a step of the cluster's time, and adds to a lane that has been sealed."""
+    tally.use(MANUAL._replace(lease_min_ms=20_000, lease_max_ms=20_000))
+    program = tally.program()
+    tally.add(program)
+    tally.step_clocks(40_000)
+    tally.expect(tally.seal(), "there is a horizon")
+    tally.add(program, expected="")
+    tally.add(program)
+
+
+def window_keeps_its_early_increments(tally: Tally) -> None:
+    """The items of a window last as long as it can be read, and then all of them expire."""
+    tally.use(Tuning(), 10_000)
+    tally.add()
+    tally.wait(9)
+    program = tally.program()
+    program.finish(program.check_windows(tally.counted))
+    tally.step_clocks(120_000)
+    tally.until(lambda: not any(host.disk.object_keys() for host in tally.hosts), "the window is gone")
+
+
+# ---- reads and resets
+
+
+def lanes_deleted_during_a_read(tally: Tally) -> None:
+    """Lanes are sealed and deleted after a reader has seen the base. It must look at the base again."""
+    tally.use(MANUAL._replace(page_count=2))
+    for _ in range(5):
+        tally.add()
+    tally.read_around(tally.program(), 4, lambda: [tally.seal() for _ in range(3)])  # PING, check, first page, head
+
+
+def reset_during_a_read(tally: Tally) -> None:
+    """An increment and a reset come between two pages of a read. It must not subtract what it has not added."""
+    tally.use(MANUAL._replace(page_count=2, lease_min_ms=60_000, lease_max_ms=60_000))
+    writer = tally.program()
+    tally.add(writer)
+    for _ in range(4):
+        tally.add()
+    tally.read_around(tally.program(), 5, lambda: (tally.add(writer), writer.finish(writer.reset(tally.counted))))
+
+
+def concurrent_resets(tally: Tally) -> None:
+    """Two programs reset a counter at once. They take its increments away once, and later ones count."""
+    programs = [tally.program(), tally.program()]
+    for program in programs:
+        tally.add(program)
+    tasks = [program.spawn(program.reset(tally.counted)) for program in programs]
+    tally.until(lambda: all(task.done for task in tasks), "the resets end")
+    tally.add()
+
+
+# ---- the horizon and seals
+
+
+def _add_at_fallbacks(tally: Tally) -> None:
+    tally.cut_off(tally.fallbacks)
+    tally.add(tally.program(*tally.fallbacks), timeout_s=4)
+    tally.wait(2)
+
+
+def increment_waits_as_a_hint(tally: Tally) -> None:
+    """Only fallbacks have an increment. They respond to everything, but are too busy to deliver it."""
+    _add_at_fallbacks(tally)
+    for host in tally.fallbacks:
+        host.starved = True
+    tally.unite()
+    tally.settle()
+    tally.seal()
+
+
+def increment_waits_on_dead_fallbacks(tally: Tally) -> None:
+    """Only fallbacks have an increment, and they are down. A summary spares readers the other lanes meanwhile."""
+    tally.add()
+    _add_at_fallbacks(tally)
+    tally.kill(*tally.fallbacks)
+    tally.unite()
+    tally.seal()
+    tally.summarise()
+    tally.expect(not tally.read().unfolded(), "a reader needs no lanes")
+    tally.heal()
+    tally.wait(1)
+    tally.read(is_final=True)
+
+
+def nodes_restart_after_their_promise(tally: Tally) -> None:
+    """Two idle nodes promise a time, and restart where nobody tells them the time. Then they take an increment."""
+    tally.add()
+    tally.wait(15)
+    tally.expect(tally.seal(), "there is a horizon")
+    tally.part(tally.fallbacks)
+    for host in tally.fallbacks:
+        host.lose_power(whole_tail=True)
+    tally.start(*tally.fallbacks)
+    tally.until(lambda: all(host.node.serves for host in tally.fallbacks), "the nodes serve")
+    tally.add(tally.program(*tally.fallbacks), timeout_s=4)
+
+
+def open_lane_beside_a_seal(tally: Tally) -> None:
+    """A seal leaves out a lane that still takes increments."""
+    tally.use(MANUAL._replace(lease_min_ms=20_000, lease_max_ms=20_000))
+    program = tally.program()
+    tally.add(program)
+    tally.expect(tally.seal(), "there is a horizon")
+    tally.add(program)
+
+
+def increment_on_one_replica(tally: Tally) -> None:
+    """A degraded increment is on one replica, which has had no space for hints. The other two cannot seal without it."""
+    alone = tally.replicas[2]
+    tally.cut_off([alone])
+    tally.add(tally.program(alone), timeout_s=4, degrade=True)
+    tally.wait(6)
+    replica = alone.node.cluster.replica
+    for target in sorted(replica.hints.pending):
+        for key, _, digest in pack(replica, replica.hints.keys(target, b"", 10)).items:
+            replica.hints.end(target, key, digest)
+    tally.unite([alone], tally.fallbacks)
+    tally.wait(2)
+    tally.expect(tally.seal(tally.fallbacks[0]), "there is a horizon")
+
+
+def copy_during_a_seal(tally: Tally) -> None:
+    """A mirror copies the base before a seal, and the lanes after it. Later the lanes are deleted."""
+    tally.use(MANUAL._replace(delay_ms=10_000))
+    tally.add()
+    began_ns, copied = tally.world.now + 1, tally.read()
+    tally.expect(tally.seal(), "there is a horizon")
+    copied.lanes = _stored(tally).lanes
+    tally.counted.check(copied, began_ns)
+    tally.wait(10)
+    tally.seal()
+    tally.expect(not _stored(tally).lanes, "only the base is left")
+
+
+def _stored(tally: Tally) -> View:
+    program = tally.program()
+    view: View = program.call(lambda call: scan(call, tally.window, {}, 0))
+    tally.expect(view.reach == NEVER, "the range is complete")
+    return view
+
+
+# ---- summaries
+
+
+def summary_on_the_small_side(tally: Tally) -> None:
+    """One replica and a fallback must not summarise: that would hide an increment which the other two have."""
+    small = [tally.replicas[0], tally.fallbacks[0]]
+    tally.cut_off(small)
+    tally.add(tally.program(*tally.besides(*small)), timeout_s=4)
+    tally.wait(2)
+    tally.summarise(*small)
+    tally.unite()
+    tally.settle()
+    tally.read(r=3)
+
+
+def summary_from_the_future(tally: Tally) -> None:
+    """A node whose clock has leapt makes a client summarise an hour ahead. Later increments show at once."""
+    tally.add()
+    tally.summarise(ahead_ms=HOUR_MS)
+    tally.add()
+    tally.read()
+
+
+# ---- eras
+
+
+def counter_across_a_clock_reset(tally: Tally) -> None:
+    """A counter is sealed while all clocks are an hour ahead, and then ``reset-clock`` sets the cluster's time back.
+
+    A reader and a writer keep running throughout, and the writer has missed the step.
+    """
+    tally.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
+    writer, reader = tally.program(), tally.program()
+    tally.add(writer)
+    tally.step_clocks(HOUR_MS)
+    tally.add()
+    tally.expect(tally.seal(), "there is a horizon")
+    tally.read(reader)
+    for host in tally.hosts:
+        host.set_clock(0)
+        reset_clock(host)
+    tally.restart(*tally.hosts)
+    tally.wait(2)
+    tally.add(w=3)
+    tally.read(reader, is_final=True)
+    writer.finish(writer.add(tally.counted))
+    tally.add(writer)
+    tally.grow()
+    tally.step_clocks(120_000)
+    tally.expect(tally.seal(), "there is a horizon in the new era")
+    tally.add(tally.program(tally.hosts[-1]), timeout_s=10)
+    tally.expect(len(tally.read(reader).unfolded()) == 2, "only the newest lane, and that from the future, are open")

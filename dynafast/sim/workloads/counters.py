@@ -1,0 +1,191 @@
+"""Programs that add to counters, read and reset them, with the shipped library. Each increment must count once.
+
+Their lanes end and are folded within seconds, so that a short run meets every rule.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+from dynafast.client.calls import Call
+from dynafast.client.counters import calls, folding
+from dynafast.client.counters.layout import Series, Tuning, Window
+from dynafast.client.counters.reading import survey
+from dynafast.client.counters.requests import CounterSteps, Options, View
+from dynafast.errors import DynafastError, WriteUncertainError
+from dynafast.sim.checks.counters import CounterHistory
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.faults.clock_faults import reset_clock
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.world import MS, SECOND
+from dynafast.sim.options import ITEMS_FORMAT
+from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep, Task
+
+QUICK = Tuning(
+    lease_min_ms=100,
+    lease_max_ms=1000,
+    margin_ms=1000,
+    delay_ms=1000,
+    pause_s=0.3,
+    ripe_count=2,
+    page_count=4,
+    folded_count=8,
+    deleted_count=8,
+)
+TASKS = 2  # of each program, which share its lanes
+CALLS, LATE_CALLS = 24, 6  # of each task while faults strike, and while the cluster heals
+LOSING = frozenset({"wipe", "remove", "replace", "lose_host", "lose_zone"})  # these take copies from replicas
+LOSING_UNSYNCED = frozenset({"power", "bad_flush"})
+FOLDS_MAX = 100  # in the last check of a window
+SETBACK_MS = 600_000
+
+
+class Counting(Program):
+    """A program whose calls on counters go into their histories."""
+
+    def add(self, history: CounterHistory, sign: int = 1, timeout_s: float = 5, **options: object) -> Script[str]:
+        """Add an amount of its own, and return the outcome."""
+        increment = history.begin_increment(sign)
+        try:
+            begin = _within(timeout_s, lambda call: calls.add(call, history.series, increment.amount, options))
+            window, written = yield from self.calling(begin)
+        except DynafastError as error:
+            history.fail(increment, is_uncertain=isinstance(error, WriteUncertainError))
+        else:
+            history.acknowledge(increment, written, window)
+        return increment.outcome
+
+    def read(self, history: CounterHistory, *, is_final: bool = False, **options: object) -> Script[View]:
+        """Read the counter, which may fold it, and check its value."""
+        began_ns = self._world.now
+        view: View = yield from self.calling(lambda call: calls.read(call, history.series, options))
+        history.check(view, began_ns, is_final=is_final)
+        return view
+
+    def reset(self, history: CounterHistory) -> Script[str]:
+        """Reset the counter, and return the outcome."""
+        reset = history.begin_reset()
+        try:
+            written = yield from self.calling(lambda call: calls.reset(call, history.series, 0))
+        except DynafastError as error:
+            history.fail(reset, is_uncertain=isinstance(error, WriteUncertainError))
+        else:
+            history.acknowledge(reset, written)
+        return reset.outcome
+
+    def finish(self, script: Script[object]) -> object:
+        """Run the world until a script has ended, and return its result. It must not fail."""
+        task = self.spawn(script)
+        while not task.done:
+            self._world.run(self._world.now + MS)
+        if task.error is not None:
+            raise ViolationError("counter-serves", f"a call on a counter has failed: {task.error}")
+        return task.result
+
+    def check_windows(self, history: CounterHistory) -> Script[None]:
+        """Check each window that has an increment, in a cluster that has converged."""
+        for start in sorted({0, *(one.window or 0 for one in history.increments)}):
+            yield from self._check_window(history, history.series.window_at(start))
+
+    def _check_window(self, history: CounterHistory, window: Window) -> Script[None]:
+        """Read a window before and after each seal. It must be exact once no summary is left."""
+        has_work = history.series.folds
+        for _ in range(FOLDS_MAX):
+            began_ns = self._world.now
+            view, _ = yield from self.calling(lambda call: survey(call, window, {}))
+            history.check(view, began_ns, is_final=not view.has_summary())
+            if not (has_work or view.has_summary()):
+                return
+            horizon = yield from self.calling(folding.ask_horizon)
+            if horizon is None:
+                yield Sleep(SECOND)
+            else:
+                with suppress(DynafastError):
+                    has_work = yield from self.calling(partial(folding.seal, window=window, horizon=horizon))
+        raise ViolationError("counter-serves", f"{window.id!r} cannot be sealed in a cluster that has converged")
+
+
+def _within(timeout_s: float, begin: Callable[[Call], CounterSteps[object]]) -> Begin:
+    def limited(call: Call) -> CounterSteps[object]:
+        call._limit(timeout_s)
+        return begin(call)
+
+    return limited
+
+
+class CounterUsers:
+    """So many programs. They share a permanent counter, one that they also reset, and one with windows."""
+
+    def __init__(self, sim: SimulatedCluster, count: int) -> None:
+        self._sim = sim
+        options, self.tasks = sim.options, list[Task]()
+        losing = LOSING if options.group else LOSING | LOSING_UNSYNCED
+        lengths = {"views": 0, "score": 0, "tries": sim.world.random("windows").choice([1000, 30_000])}
+        self._histories = [
+            CounterHistory(sim, Series(key, length_ms, QUICK), keeps_quorums=losing.isdisjoint(options.weights))
+            for key, length_ms in lengths.items()
+        ]
+        for number in range(count):
+            program = Counting(sim, f"counting{number}", timeout_ms=options.habits.timeout_ms)
+            streams = [sim.world.random(f"{program.name}/{task}") for task in range(TASKS)]
+            self.tasks += [program.spawn(self._work(program, rng)) for rng in streams]
+
+    def _work(self, program: Counting, rng: Random) -> Script[None]:
+        """Spread some calls over the clients' operations, and continue while the hints are being delivered."""
+        sim = self._sim
+        for number in range(CALLS):
+            until_ns = sim.world.now + 2 * SECOND
+            while sim.may_continue() and sim.ops < sim.options.ops * number // CALLS and sim.world.now < until_ns:
+                yield Sleep(50 * MS)
+            while sim.is_lull:
+                yield Sleep(SECOND)
+            if sim.may_continue():
+                yield from self._call(program, rng)
+        for _ in range(LATE_CALLS):
+            yield Sleep(rng.randrange(1, 600 * MS))
+            yield from self._call(program, rng)
+
+    def _call(self, program: Counting, rng: Random) -> Script[None]:
+        sim, history = self._sim, rng.choices(self._histories, [3, 2, 1])[0]
+        options: Options = {"degrade": True} if rng.random() < sim.options.habits.degrade else {}
+        if sim.format < ITEMS_FORMAT:
+            return
+        if rng.random() < 0.1:  # as if the process had ended, and another one had started
+            program.core.counters = None
+        chance = rng.random()
+        if chance < 0.65:
+            timeout_s = rng.choice([0.1, 0.3, 1.0]) + 0.008 * sim.options.distance_ms
+            yield from program.add(history, rng.choice([1, 1, -1]), timeout_s, **options)
+        elif chance < 0.8 and history is self._histories[1]:
+            yield from program.reset(history)
+        else:
+            with suppress(DynafastError):
+                yield from program.read(history, **options)
+
+    def check(self) -> None:
+        """Read all counters from the converged cluster, before and after a seal."""
+        program = Counting(self._sim, "last counting")
+        for history in self._histories:
+            program.finish(program.check_windows(history))
+        program.stop()
+
+    def check_setback(self, unrest: Callable[[], str | None]) -> None:
+        """Set the time of the whole cluster back, and count further. No other check of a run can follow this."""
+        sim, history = self._sim, self._histories[0]
+        program = Counting(sim, "counting across a reset")
+        program.finish(program.add(history))
+        sim.histories = []  # they know nothing of a time that goes back
+        for host in sim.hosts:
+            host.set_clock(-SETBACK_MS)
+            reset_clock(host)
+        for host in sim.hosts:
+            host.start()
+        sim.wait(unrest)
+        for _ in range(3):
+            program.finish(program.add(history))
+        sim.world.run(sim.world.now + 2 * SECOND)
+        program.finish(program.read(history))
+        sim.wait(lambda: "hints wait" if any(host.node.cluster.replica.hints.pending for host in sim.hosts) else None)
+        program.finish(program.check_windows(history))
+        program.stop()
