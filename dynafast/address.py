@@ -6,6 +6,8 @@ from typing import NamedTuple
 
 from dynafast.errors import ConfigError
 
+RELAY_VARIABLE = "DYNAFAST_TEST_RELAY"  # test clusters set it to "PORT PLACE": see `dynafast.testing.relay`
+
 _HOST = re.compile(r"[^\s\[\]:/@]{1,255}")
 _HOST_V6 = re.compile(r"\[([0-9A-Fa-f:.]+)(%[A-Za-z0-9._-]+)?\]")
 

@@ -1,11 +1,13 @@
 """Connects to another node, with TLS if this node has certificates. May not: send a request."""
 
+import errno
 import os
+from contextlib import suppress
 from functools import partial
 
 import trio
 
-from dynafast.address import Address
+from dynafast.address import RELAY_VARIABLE, Address
 from dynafast.net.credentials import ReloadableCredentials
 from dynafast.net.names import Names
 from dynafast.security.tls import Tls, shake_hands
@@ -60,12 +62,30 @@ async def _open(hosts: list[str], port: int, silence_s: float) -> trio.SocketStr
     for host in hosts:
         try:
             with trio.move_on_after(silence_s):
-                return await trio.open_tcp_stream(host, port)
+                return await _dial(host, port)
             problem = f"no response within {silence_s:g} s"
         except OSError as error:
             problem = _cause(error)
         problems.append(f"{Address(host, port)}: {problem}")
     raise OSError("cannot connect to " + ", ".join(sorted(problems)))
+
+
+async def _dial(host: str, port: int) -> trio.SocketStream:
+    """Connect directly, or in a test cluster with network faults through its relay (`dynafast.testing.relay`)."""
+    if RELAY_VARIABLE not in os.environ:
+        return await trio.open_tcp_stream(host, port)
+    relay_port, place = os.environ[RELAY_VARIABLE].split()
+    stream = await trio.open_tcp_stream("127.0.0.1", int(relay_port))
+    try:
+        with suppress(trio.BrokenResourceError):
+            await stream.send_all(f"{place} {host} {port}\n".encode())
+            if await stream.receive_some(1):
+                return stream
+    except BaseException:
+        await trio.aclose_forcefully(stream)
+        raise
+    await trio.aclose_forcefully(stream)
+    raise ConnectionRefusedError(os.strerror(errno.ECONNREFUSED))
 
 
 def _cause(error: OSError) -> str:

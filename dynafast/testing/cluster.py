@@ -6,19 +6,25 @@ import sys
 import tempfile
 import time
 from array import array
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Self, TypeVar, Unpack
 
+import dynafast
 from dynafast.client.blocking import Client
 from dynafast.client.maps.options import Quorums
 from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
+from dynafast.testing.network import Group, Network, as_nodes, numbered, place_of
 from dynafast.testing.processes import REAPER, ClusterError, Gateway, Node, Server, interrupt_waits
 
 POLL_S = 0.02
+DELAY_MAX_S = 10.0
+
+_Client = TypeVar("_Client", Client, "dynafast.AsyncClient")
 
 
 class Cluster:
@@ -34,6 +40,8 @@ class Cluster:
         start_timeout_s: seconds for one node to become ready, and for all nodes to see each other.
         folder: a directory for data and logs, which stays; None: a temporary directory, which is removed at the end.
         keys: whether the nodes use TLS, so that all connections are encrypted and clients need a token.
+        network_faults: whether `split` and `delay` work. The nodes then reach each other through a relay process, which
+            needs no root, but slows them down.
 
     Attributes:
         nodes: the present nodes, a list of `Node`.
@@ -56,6 +64,7 @@ class Cluster:
         start_timeout_s: float = 30.0,
         folder: Path | None = None,
         keys: bool = False,
+        network_faults: bool = False,
     ) -> None:
         self.nodes: list[Node] = []
         self.start_timeout_s = start_timeout_s
@@ -74,6 +83,8 @@ class Cluster:
         self.authority: Any = None  # of a type whose module only clusters with keys need
         self._token = ""
         self._reaper: subprocess.Popen[bytes] | None = None
+        self._has_network = network_faults
+        self._network: Network | None = None
 
     def __enter__(self) -> Self:
         try:
@@ -106,19 +117,113 @@ class Cluster:
         timeout: float | timedelta = 5.0,
         resolver: Resolver | None = None,
         token: str | None = None,
+        side: Group | None = None,
         **defaults: Unpack[Quorums],
     ) -> Client:
         """Return a blocking client that knows all nodes; use it in a ``with`` statement, or close it after use.
 
         If the nodes use TLS, the client has *token*; None: one with all rights. *defaults* are its quorums.
-        """
-        return self._client_of(self.addresses, timeout=timeout, resolver=resolver, token=token, **defaults)
 
-    def _client_of(self, addresses: Sequence[str], *, token: str | None = None, **options: Any) -> Client:
+        With *side*, a node or a list of nodes, the client runs beside the first of them: each `split` and `delay`
+        applies to it as to that node. Otherwise it reaches every node directly.
+        """
+        return self._client_on(side, Client, timeout=timeout, resolver=resolver, token=token, **defaults)
+
+    def async_client(
+        self,
+        *,
+        timeout: float | timedelta = 5.0,
+        resolver: Resolver | None = None,
+        token: str | None = None,
+        side: Group | None = None,
+        **defaults: Unpack[Quorums],
+    ) -> "dynafast.AsyncClient":
+        """Do as `client`, for an `AsyncClient`. Use it in an ``async with`` statement."""
+        return self._client_on(side, dynafast.AsyncClient, timeout=timeout, resolver=resolver, token=token, **defaults)
+
+    def _client_on(self, side: Group | None, kind: type[_Client], **options: Any) -> _Client:
+        if side is None:
+            return self._new_client(kind, self.addresses, **options)
+        network, nodes = self._relayed(), as_nodes(side, self.nodes)
+        client = self._new_client(kind, [node.address for node in nodes], **options)
+        client._core.route = route = partial(network.route, place_of(nodes[0]))
+        for address in self.addresses:  # now, so that forked children need not talk to the relay
+            route(address)
+        return client
+
+    def _client_of(self, addresses: Sequence[str], **options: Any) -> Client:
+        return self._new_client(Client, addresses, **options)
+
+    def _new_client(
+        self, kind: type[_Client], addresses: Sequence[str], *, token: str | None = None, **options: Any
+    ) -> _Client:
         if not self._keys:
-            return Client(addresses, **options)
+            return kind(addresses, **options)
         options |= {"ca": self.authority.folder / "authority.crt", "token": token or self._token}
-        return Client([f"tls://{address}" for address in addresses], **options)
+        return kind([f"tls://{address}" for address in addresses], **options)
+
+    def split(self, *groups: Group, wait: bool = True) -> None:
+        """Cut the network between groups of nodes, in place of any earlier split. It needs *network_faults*.
+
+        Each group is a node or a list of nodes, and the remaining nodes form one more. Connections between groups fall
+        silent, as they do when packets are lost. With *wait*, this returns once all running nodes have noticed.
+
+        Raises:
+            ClusterError: the groups are wrong, or the nodes have not noticed within `start_timeout_s` seconds.
+        """
+        network = self._relayed()
+        network.sides = numbered(groups, self.nodes)
+        network.apply(self._places())
+        if wait:
+            self._wait("the split was not noticed", partial(self._unaware, network.sides))
+
+    def delay(self, seconds: float, *groups: Group) -> None:
+        """Let bytes take so many *seconds* each way between groups of nodes, in place of any earlier delay.
+
+        The groups are as for `split`, and the two faults can be combined.
+        """
+        network = self._relayed()
+        if not 0 <= seconds <= DELAY_MAX_S:
+            raise ClusterError(f"a delay must be from 0 to {DELAY_MAX_S:g} seconds, got {seconds}")
+        network.regions, network.delay_s = numbered(groups, self.nodes), seconds
+        network.apply(self._places())
+
+    def heal(self, *, wait: bool = True) -> None:
+        """End the split and the delay. With *wait*, do as `wait_until_up`; `wait_until_clean` waits for the data."""
+        network = self._relayed()
+        network.sides, network.regions = {}, {}
+        network.apply({})
+        if wait:
+            self.wait_until_up()
+
+    def _relayed(self) -> Network:
+        if not self._has_network:
+            raise ClusterError("this cluster's nodes are connected directly: create it with network_faults=True")
+        if self._network is None:
+            raise ClusterError("the cluster was not started: use it in a with statement")
+        return self._network
+
+    def _places(self) -> dict[str, str]:
+        """Return the place of each address. Only the cluster knows those of further workers."""
+        places = {node.address: place_of(node) for node in self.nodes if node.address}
+        if any(option.startswith("--workers") for node in self.nodes for option in node.options):
+            by_name = {node.name: place_of(node) for node in self.nodes}
+            with self.client() as client:
+                members = client.status()["members"]
+            places |= {one["address"]: by_name[one["host"]] for one in members if one["host"] in by_name}
+        return places
+
+    def _unaware(self, sides: dict[str, int], client: Client, running: list[Node]) -> str | None:
+        """Name a node that still sees one on another side as alive, or return None."""
+        for node in running:
+            beyond = {one.address for one in self.nodes if sides.get(place_of(one)) != sides.get(place_of(node))}
+            try:
+                members = client.status(at=node.address)["members"]
+            except DynafastError as error:
+                return f"{node.name}: {error}"
+            if seen := [member["name"] for member in members if member["alive"] and member["address"] in beyond]:
+                return f"{node.name} still sees {', '.join(seen)}"
+        return None
 
     def make_keys(self) -> None:
         """Make the keys of a cluster that has none. Nodes use them once they start with the options of `keys_of`."""
@@ -204,15 +309,19 @@ class Cluster:
         Raises:
             ClusterError: that was not so within `start_timeout_s` seconds.
         """
+        self._wait("the cluster was not up", self._differs)
+
+    def _wait(self, failure: str, obstacle: Callable[[Client, list[Node]], str | None]) -> None:
+        """Return once ``obstacle(client, running nodes)`` returns None. Raises ClusterError with *failure*."""
         deadline = time.monotonic() + self.start_timeout_s
         running = [node for node in self.nodes if node.running]
         with self._client_of([node.address for node in running], timeout=2.0) as client:
             while True:
-                differs = self._differs(client, running)
-                if differs is None:
+                found = obstacle(client, running)
+                if found is None:
                     return
                 if time.monotonic() > deadline:
-                    raise ClusterError(f"the cluster was not up within {self.start_timeout_s:.0f} s: {differs}")
+                    raise ClusterError(f"{failure} within {self.start_timeout_s:.0f} s: {found}")
                 time.sleep(POLL_S)
 
     def tell_reaper(self, line: str) -> None:
@@ -250,6 +359,9 @@ class Cluster:
                 stdin=subprocess.PIPE,
                 start_new_session=True,
             )
+            if self._has_network:
+                self._network = Network()
+                self.tell_reaper(f"+{self._network.process.pid}\n")
         if self._keys:
             self.make_keys()
         self._new_node(self._creation).start()
@@ -271,6 +383,8 @@ class Cluster:
             options = [*options, *self.keys_of(name)]
         seeds = [part for node in self.nodes if node.address for part in ("--join", node.address)]
         node = Node(self, name, [*self._common, *options, *seeds], folder=folder)
+        if self._network is not None:
+            node._variables = self._network.variables(node)
         self.nodes.append(node)
         self._started.append(node)
         return node
@@ -285,6 +399,10 @@ class Cluster:
     def _end(self) -> None:
         for node in self._started:
             node.kill()
+        if self._network is not None:
+            self._network.close()
+            self.tell_reaper(f"-{self._network.process.pid}\n")
+            self._network = None
         if self._reaper is not None and self._reaper.stdin is not None:
             self._reaper.stdin.close()
             self._reaper.wait()

@@ -68,7 +68,8 @@ def _lent(
             gateway = cluster.dynamodb() if with_gateway else None
         servers = list(cluster._started)
         yield cluster, gateway
-        if shared and cluster._started == servers and all(one.running and not one._signalled for one in servers):
+        is_intact = cluster._started == servers and all(one.running and not one._signalled for one in servers)
+        if shared and is_intact and not (cluster._network and cluster._network.was_disturbed):
             if gateway is None:
                 _delete_keys(cluster)
             else:

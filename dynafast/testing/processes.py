@@ -63,6 +63,7 @@ class Server:
         self._cluster = cluster
         self.options = tuple(options)
         self._signalled = False
+        self._variables: dict[str, str] = {}  # of its environment
         self._process: subprocess.Popen[bytes] | None = None
 
     def _command(self) -> list[str]:
@@ -113,7 +114,8 @@ class Server:
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                env={name: value for name, value in os.environ.items() if not name.startswith("DYNAFAST_")},
+                env={name: value for name, value in os.environ.items() if not name.startswith("DYNAFAST_")}
+                | self._variables,
                 start_new_session=True,  # Ctrl-C reaches only the test, which then ends its nodes
             )
             self._cluster.tell_reaper(f"+{self._process.pid}\n")

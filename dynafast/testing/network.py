@@ -1,0 +1,98 @@
+"""The network of a test cluster that can be split and delayed. It controls the process in `relay`."""
+
+import json
+import subprocess
+import sys
+import threading
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from dynafast.address import RELAY_VARIABLE, parse_address
+from dynafast.testing.processes import ClusterError, Node
+
+Group = Node | Iterable[Node]
+
+
+def place_of(node: Node) -> str:
+    """Return the relay's name for a node. A replacement has the name of its predecessor, but not its directory."""
+    return node.folder.name
+
+
+def as_nodes(group: Group, known: Sequence[Node]) -> list[Node]:
+    """Return the nodes of a group. Raises ClusterError unless it has some, and all are among those *known*."""
+    nodes = list(group) if isinstance(group, Iterable) else [group]
+    if not nodes or not all(node in known for node in nodes):
+        raise ClusterError(
+            f"a group must be one or more of cluster.nodes, such as cluster.nodes[:2], got {group!r:.80}"
+        )
+    return nodes
+
+
+def numbered(groups: Sequence[Group], known: Sequence[Node]) -> dict[str, int]:
+    """Return the number of each place's group. Raises ClusterError unless the *known* nodes fall into several."""
+    numbers: dict[str, int] = {}
+    for number, group in enumerate(groups):
+        for node in as_nodes(group, known):
+            if numbers.setdefault(place_of(node), number) != number:
+                raise ClusterError(f"{node.name} is in two groups: name each node once")
+    if len({numbers.get(place_of(node)) for node in known}) < 2:
+        raise ClusterError("that leaves all nodes in one group: name only some of them, such as cluster.nodes[:2]")
+    return numbers
+
+
+class Network:
+    """A relay process, and the faults that it has been told. Call `apply` after you change these.
+
+    Attributes:
+        sides, regions: the groups between which nothing flows, and between which bytes take *delay_s*.
+        was_disturbed: whether there has ever been a fault.
+    """
+
+    def __init__(self) -> None:
+        self.sides: dict[str, int] = {}
+        self.regions: dict[str, int] = {}
+        self.delay_s = 0.0
+        self.was_disturbed = False
+        self._lock = threading.Lock()
+        self._routes: dict[tuple[str, str], str] = {}
+        self.process = subprocess.Popen(  # noqa: S603 - a fixed program
+            [sys.executable, "-I", "-S", str(Path(__file__).with_name("relay.py"))],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+        self._port = self._read()
+
+    def close(self) -> None:
+        """End the process."""
+        with self.process:
+            self.process.kill()
+
+    def variables(self, node: Node) -> dict[str, str]:
+        """Return the environment variables that make a node dial its peers through the relay."""
+        return {RELAY_VARIABLE: f"{self._port} {place_of(node)}"}
+
+    def route(self, place: str, address: str) -> str:
+        """Return the address at which a client at a *place* reaches the node with an *address*."""
+        if (place, address) not in self._routes:
+            host, port = parse_address(address)
+            self._routes[place, address] = f"127.0.0.1:{self._ask({'route': [place, host, str(port)]})}"
+        return self._routes[place, address]
+
+    def apply(self, places: dict[str, str]) -> None:
+        """Put the faults into effect. *places* has the place of each address."""
+        self.was_disturbed = True
+        ports = {str(parse_address(address).port): place for address, place in places.items()}
+        self._ask({"places": ports, "sides": self.sides, "regions": self.regions, "delay_s": self.delay_s})
+
+    def _ask(self, command: dict[str, object]) -> int:
+        with self._lock:
+            print(json.dumps(command), file=self.process.stdin, flush=True)
+            return self._read()
+
+    def _read(self) -> int:
+        line = self.process.stdout.readline() if self.process.stdout else ""
+        if not line:
+            raise ClusterError("the process that relays the cluster's connections has ended")
+        return int(line)
