@@ -55,7 +55,7 @@ _QUORUMS = ("r", "pr", "w", "pw", "dw", "sloppy")
     metavar="NAME",
     type=click.Choice(list(WORKLOADS), case_sensitive=False),
     default="a",
-    help="One of YCSB's a to f, or sessions, carts or counters.",
+    help="One of YCSB's a to f, or sessions, carts, views (counters) or counters (atomic keys).",
 )
 @click.option("--records", default=10_000, help="Keys or items to write before the load.")
 @click.option("--size", metavar="BYTES[-BYTES]", help="The size of values. Default: that of the workload.")
@@ -117,7 +117,7 @@ def _settings(
 ) -> Settings:
     chosen = replace(WORKLOADS[workload], records=records, keys=distribution or WORKLOADS[workload].keys)
     if size is not None:
-        if chosen.counters:
+        if chosen.counters or chosen.lanes:
             raise ConfigError("--size does not apply to counters: leave it out")
         chosen = chosen.sized(size)
     quorums = {name: value for name in _QUORUMS if (value := options.pop(name)) is not None}

@@ -85,7 +85,7 @@ def _overwrite_command(item: bytes | None) -> str:
     return "dynafast put --overwrite KEY VALUE" + ("" if item is None else " --item NAME")
 
 
-def _write_options(command: Function) -> Function:
+def write_options(command: Function) -> Function:
     """Give a command that writes the options for how many replicas of which kind must store the write."""
     options = (
         click.option("--w", type=QUORUM, help="Replicas that must store the write. Default: the cluster's W."),
@@ -98,9 +98,14 @@ def _write_options(command: Function) -> Function:
     return command
 
 
+def read_options(command: Function) -> Function:
+    """Give a command that reads the options for how many replicas of which kind must respond."""
+    return _r_option(_pr_option(_sloppy_option(command)))
+
+
 def quorum_options(command: Function) -> Function:
     """Give a command the quorums of both reads and writes."""
-    return _r_option(_pr_option(_write_options(command)))
+    return _r_option(_pr_option(write_options(command)))
 
 
 @click.command()
@@ -108,7 +113,7 @@ def quorum_options(command: Function) -> Function:
 @click.argument("value", metavar="VALUE|-|@FILE")
 @_item_option
 @_context_option
-@_write_options
+@write_options
 @click.option("--overwrite", is_flag=True, help="Replace all values of KEY, without having read them.")
 @_atomic_option
 @_if_version_option
@@ -160,9 +165,7 @@ def put(
 @click.command()
 @key_argument
 @_item_option
-@_r_option
-@_pr_option
-@_sloppy_option
+@read_options
 @_atomic_option
 @json_option
 @node_options()
@@ -222,7 +225,7 @@ def get(
 @_context_option
 @_r_option
 @_pr_option
-@_write_options
+@write_options
 @_atomic_option
 @_if_version_option
 @json_option

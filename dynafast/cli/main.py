@@ -64,6 +64,7 @@ _TASKS = {
         "get": "data",
         "delete": "data",
         "items": "items",
+        "counter": "counter",
         "scan": "listing",
         "count": "listing",
         "watch": "watch",
@@ -99,6 +100,7 @@ _OTHER_NAMES = {
     "range": "items",
     "query": "items",
     "start": "serve",
+    "incr": "counter",
 }
 
 
@@ -193,7 +195,7 @@ def _one_line(error: DynafastError) -> str:
 
 def _advice_with_flags(advice: str, command: str | None) -> str:
     """Reword the client's advice, which names Python's arguments. Only a few commands take quorums."""
-    if command not in ("get", "put", "delete", "items"):
+    if command not in ("get", "put", "delete", "items", "counter"):
         return advice.partition(", or ")[0]
     advice = without_degrade(advice).replace("overwrite=True", "--overwrite")
     return re.sub(r"\b([pd]?[rw])=", r"--\1 ", advice).replace("sloppy=True", "--sloppy")

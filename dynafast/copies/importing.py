@@ -11,6 +11,7 @@ from typing import Any
 from dynafast._ext.keys import item_start
 from dynafast.client.calls import Call
 from dynafast.copies.archive import ArchiveReader
+from dynafast.copies.counters import ImportedCounters
 from dynafast.copies.formats import lines, typed
 from dynafast.copies.formats.rows import ITEMS_FORMAT, TextRow, Warnings, check
 from dynafast.copies.formats.source import SourceFile
@@ -131,7 +132,12 @@ class Import:
     def _load(self, states: Iterable[State], meter: Meter, *, replace: bool, is_own: bool) -> Job[None]:
         own = bytes.fromhex(self._cluster) if is_own else None
         sink = ClusterSink(timeout_s=self.timeout_s, replace=replace, own=own)
-        yield from copy(Pages(paged(self._without_tables(states))), sink, meter, writers=WRITERS_COUNT)
+        counters, states = ImportedCounters(), self._without_tables(states)
+        if replace or not is_own:  # otherwise nothing is written
+            states = counters.noting(states)
+        yield from copy(Pages(paged(states)), sink, meter, writers=WRITERS_COUNT)
+        if not sink.failures and (mixed := (yield from counters.compare())):
+            self.warn(mixed)
         self.report.counts += sink.counts
         self.report.protected |= not replace
         for error in sink.failures.values():

@@ -29,11 +29,11 @@ def demo(ctx: click.Context, *, folder: Path | None, nodes: int, keep: bool) -> 
 
     The demo stores all files in DIR (default: Python's standard library) and reads them back. Meanwhile a node joins,
     another one is killed and started again, and a third one leaves. Watch that in a browser: the demo prints the
-    address of the dashboard. Then all replicas must agree. Two sessions are written on both sides of a failure, and
-    must have one outcome. At the end, one node freezes and another is killed under a steady load, of which 99.9 %
-    should take at most 300 ms. A missed latency is reported, but only a failed request or a lost write fails the demo.
-    The last line of the output is the result. Everything runs on this machine, in processes and a temporary directory
-    that are removed afterwards.
+    address of the dashboard. Then all replicas must agree. Two sessions and a counter are written on both sides of a
+    failure: the sessions must have one outcome, and the counter must be exact. At the end, one node freezes and another
+    is killed under a steady load, of which 99.9 % should take at most 300 ms. A missed latency is reported, but only a
+    failed request or a lost write fails the demo. The last line of the output is the result. Everything runs on this
+    machine, in processes and a temporary directory that are removed afterwards.
     """
     root = standard_library() if folder is None else folder
     try:

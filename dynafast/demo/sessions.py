@@ -1,4 +1,4 @@
-"""A step of ``dynafast demo``: sessions that are written on both sides of a failure have one outcome."""
+"""A step of ``dynafast demo``: what is written on both sides of a failure has one outcome, and a counter is exact."""
 
 from collections.abc import Sequence
 
@@ -9,6 +9,8 @@ from dynafast.testing import Cluster, ClusterError, Node
 
 TTL_S = 1800
 TIMEOUT_S = 15.0
+PAGE = "views/home"
+VIEWS = (40, 80)  # on each side
 TRIES_COUNT = 1000  # to find a key that has a replica in each half
 
 
@@ -25,16 +27,19 @@ def write_on_both_sides(cluster: Cluster, teller: Teller, outcome: Outcome) -> N
         with _client(first) as client:
             client.put(ada, "light theme", overwrite=True, ttl=TTL_S, w=1)
             client.delete(alan, r=1, w=1)
-        teller.say(f"only {_names(first)} up: Ada chose the light theme, and Alan logged out")
+            _view(client, VIEWS[0])
+        teller.say(f"only {_names(first)} up: Ada chose the light theme, Alan logged out, and {VIEWS[0]} views came")
         _switch(cluster, stop=first, start=second)
         with _client(second) as client:
             client.put(ada, "dark theme", overwrite=True, ttl=TTL_S, w=1)
             client.touch(alan, 2 * TTL_S, r=1, w=1)
-        teller.say(f"only {_names(second)} up: Ada chose the dark theme, and Alan's session was extended")
+            _view(client, VIEWS[1])
+        teller.say(f"only {_names(second)} up: Ada chose dark, Alan's session was extended, and {VIEWS[1]} views came")
         _switch(cluster, stop=[], start=first)
         cluster.wait_until_clean()
         with _client(nodes) as client:
             found = {key: client.get(key).values for key in expected}
+            views = client.counter(PAGE).value()
     except DynafastError as error:
         outcome.failed.append(f"sessions: {error}")
         return
@@ -42,6 +47,15 @@ def write_on_both_sides(cluster: Cluster, teller: Teller, outcome: Outcome) -> N
         teller.say("all nodes up: Ada has the dark theme, and Alan is still logged out")
     else:
         outcome.mismatches.append(f"sessions: expected {expected}, the cluster has {found}")
+    if views == sum(VIEWS):
+        teller.say(f"the counter has all {views} views, each once")
+    else:
+        outcome.mismatches.append(f"counter: expected {sum(VIEWS)} views, the cluster has {views}")
+
+
+def _view(client: Client, count: int) -> None:
+    for _ in range(count):
+        client.counter(PAGE).add(w=1)
 
 
 def _key_in_both(client: Client, name: str, *halves: Sequence[Node]) -> str:

@@ -24,7 +24,7 @@ from dynafast.load.plan import Plan
 from dynafast.load.result import FAILED, Result, Tick, successes
 from dynafast.load.settings import RATE_MAX, Settings
 from dynafast.load.sla import Sla, ms_text
-from dynafast.load.target import atomic_target, greeting, ordinary_target
+from dynafast.load.target import atomic_target, counter_target, greeting, ordinary_target
 from dynafast.load.watch import Router, SlowLogs, repeating
 from dynafast.load.workload import DIGITS, Workload
 from dynafast.wording import count_text, duration_text
@@ -117,7 +117,9 @@ class Benchmark:
         if unknown := space.unknown_disks(status):
             self._display.say(f"The free space of {', '.join(unknown)} is unknown, so it is not checked.")
         workload, settings = self._workload, self._settings
-        if workload.items:  # an earlier data format refuses this read, but might store items as reserved keys
+        if (
+            workload.items or workload.lanes
+        ):  # an earlier data format refuses this read, but might store items as reserved keys
             self._client.sorted_map(workload.prefix).count(r=1)
         inserts = ceil((settings.rate or 0) * (settings.warmup + settings.seconds) * workload.inserts / 100)
         space.check_space(status, workload.records + inserts, workload.record_size)
@@ -236,12 +238,14 @@ class Benchmark:
             options |= {**settings.quorums, "ttl": 1000 * self._ttl_s}
         elif settings.quorums.get("w") == 1:  # a higher quorum could only make the cleanup fail
             options["w"] = 1
-        if workload.counters:
-            target = atomic_target(router.nodes, options, counters=True)
-        else:
-            target = ordinary_target(router.nodes, options, ranges=workload.ranges > 0)
         if callable(token):
             token = token()
+        if workload.counters:
+            target = atomic_target(router.nodes, options, counters=True)
+        elif workload.lanes:
+            target = counter_target(router.nodes, options, token)
+        else:
+            target = ordinary_target(router.nodes, options, ranges=workload.ranges > 0)
         hello = greeting(router.cluster_id, token.strip() if token else None)
         return Plan(
             target=replace(target, greeting=hello, ca=Path(ca) if ca else None),

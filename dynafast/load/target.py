@@ -2,13 +2,14 @@
 
 import socket
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from dynafast._ext.client.messages import hello
 from dynafast._ext.codec import dumps, frame
 from dynafast.address import parse_address
+from dynafast.client.counters.layout import GRACE_MS
 from dynafast.errors import ConfigError
 
 Endpoint = tuple[str, int]  # a numeric host, and a port
@@ -31,6 +32,7 @@ class Target:
         need: for Redis, the replicas that WAIT must report.
         owners: for each record, and for some new ones, the index of the node to ask, 2 bytes each; empty: any node.
         ca: with TLS, the certificate of the cluster's CA.
+        client_options, window_s: for counters, the token and the quorums of the client, and the length of a window.
     """
 
     codec: str
@@ -42,6 +44,8 @@ class Target:
     need: int = 0
     owners: bytes = b""
     ca: Path | None = None
+    client_options: Mapping[str, Any] = field(default_factory=dict)
+    window_s: float | None = None
 
 
 def resolve(address: str) -> Endpoint:
@@ -89,6 +93,16 @@ def atomic_target(nodes: tuple[Endpoint, ...], options: Mapping[str, Any], *, co
         greeting=greeting(),
         get_tail=dumps("get") + dumps(None) + dumps(None) + dumps(_only(options, ("timeout",))),
         put_tail=dumps(_only(options, ("ttl", "timeout"))),
+    )
+
+
+def counter_target(nodes: tuple[Endpoint, ...], options: Mapping[str, Any], token: str | None) -> Target:
+    """Return the counters of dynafast nodes as a target. Their windows expire within the option ``ttl``."""
+    return Target(
+        codec="dynafast.load.counting:CounterDriver",
+        nodes=nodes,
+        client_options=_only(options, ("r", "pr", "w", "pw", "dw", "sloppy")) | {"token": token},
+        window_s=(options["ttl"] - GRACE_MS) // 2000 if "ttl" in options else None,
     )
 
 

@@ -13,6 +13,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from pkgutil import resolve_name
 from select import select
+from typing import Any
 
 from dynafast._ext.load.driver import LoadDriver, clock_ns
 from dynafast._ext.load.keys import Keys
@@ -38,7 +39,7 @@ class Worker:
     def __init__(self, parent: Connection, plan: Plan, number: int) -> None:
         self._parent, self._plan, self._number = parent, plan, number
         self._is_over = False
-        target, workload = plan.target, plan.workload
+        workload = plan.workload
         self._keys = Keys(
             "sequence" if plan.in_sequence else workload.keys,
             workload.records,
@@ -52,7 +53,18 @@ class Worker:
             items=workload.items,
             counters=workload.counters,
         )
-        self._driver = LoadDriver(
+        self._driver = self._new_driver()
+        if plan.routes is not None:
+            self._driver.route(*plan.routes)
+        if plan.requests is not None:
+            self._driver.limit(plan.share(plan.requests, number))
+
+    def _new_driver(self) -> Any:
+        """Return the compiled driver, or for counters one in Python that has the same methods."""
+        plan, number, target, workload = self._plan, self._number, self._plan.target, self._plan.workload
+        if workload.lanes:
+            return resolve_name(target.codec)(plan, number, self._keys)
+        return LoadDriver(
             resolve_name(target.codec),
             target.nodes,
             greeting=target.greeting,
@@ -71,10 +83,6 @@ class Worker:
             range_max=workload.range_max,
             timeout_ns=_ns(plan.timeout),
         )
-        if plan.routes is not None:
-            self._driver.route(*plan.routes)
-        if plan.requests is not None:
-            self._driver.limit(plan.share(plan.requests, number))
 
     def run(self) -> None:
         """Connect, wait for the start, warm up, and measure."""

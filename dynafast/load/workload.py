@@ -30,6 +30,7 @@ class Workload:
         items: if not 0, the records are items, and each key starts with so many.
         range_max: a range has 1 to so many items; 0: it has all items of its key.
         counters: whether the records are atomic counters, which an update increments.
+        lanes: whether they are counters of `Client.counter` instead, which the Python client drives.
 
     Raises:
         ConfigError: the shares do not sum to 100, or another value is out of range.
@@ -50,6 +51,7 @@ class Workload:
     items: int = 0
     range_max: int = 0
     counters: bool = False
+    lanes: bool = False
 
     def __post_init__(self) -> None:
         if sum(self.mix) != 10000 or min(self.mix) < 0:
@@ -76,7 +78,9 @@ class Workload:
         """The requests and the records in a few words."""
         shares = ", ".join(f"{getattr(self, kind):g}% {kind}" for kind in KINDS if getattr(self, kind))
         size = "-".join(f"{size:,}" for size in sorted({self.size_min, self.size_max}))
-        records = "counters" if self.counters else f"{'items' if self.items else 'keys'} of {size} bytes"
+        records = f"{'items' if self.items else 'keys'} of {size} bytes"
+        if self.counters or self.lanes:
+            records = "atomic counters" if self.counters else "counters"
         return f"{shares}; {self.records:,} {records}, {self.keys}"
 
     def only(self, kind: str) -> Self:
@@ -107,4 +111,5 @@ WORKLOADS = YCSB | {
     "sessions": Workload(reads=80, updates=0, changes=20, size_min=2000, size_max=2000),
     "carts": Workload(reads=0, updates=30, ranges=70, items=5),
     "counters": Workload(reads=10, updates=90, counters=True, size_min=8, size_max=8),
+    "views": Workload(reads=10, updates=90, lanes=True, keys="zipfian"),
 }

@@ -83,7 +83,9 @@ class Simulation(SimulatedCluster):
         self._clients: list[Task] = []
         self._resets_clocks = False  # whether an operator looks for nodes that are ahead
         self._switch: Upgrader | None = None
-        self._crowds: list[HotKeys | RedisUsers | Visitors | CounterUsers] = []  # they have keys and checks of their own
+        self._crowds: list[
+            HotKeys | RedisUsers | Visitors | CounterUsers
+        ] = []  # they have keys and checks of their own
         self._counter_users: CounterUsers | None = None
         self.reached: set[str] = set()
 

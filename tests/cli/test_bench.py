@@ -66,7 +66,7 @@ def measuring(client, *words):
             process.kill()
 
 
-@pytest.mark.parametrize("name", ["d", "e", "sessions", "carts", "counters"])
+@pytest.mark.parametrize("name", ["d", "e", "sessions", "carts", "counters", "views"])
 def test_each_kind_of_request_succeeds(run, bench, name):
     options = ["--processes=2"] if name in ("d", "counters") else ["--r=3", "--dw=2", "--no-sloppy"]
     done = run(*bench, "--workload", name, "--sla=p99=60s", "--json", *options)
@@ -169,7 +169,14 @@ def test_no_request_fails_when_the_named_node_dies(bench, cluster, client):
     "options",
     [
         *("--find-rate", "--sla=300ms", "--rate=0", "--seconds=nan", "--warmup=-1", "--records=0", "--size=9-1"),
-        *("--size=2000000", "--r=1 --workload=counters", "--size=9 --workload=counters", "--nodes=5", "--tls"),
+        *(
+            "--size=2000000",
+            "--r=1 --workload=counters",
+            "--size=9 --workload=counters",
+            "--size=9 --workload=views",
+            "--nodes=5",
+            "--tls",
+        ),
         *(
             "--html=/nowhere/page.html",
             "--concurrency=1 --processes=2",

@@ -76,9 +76,10 @@ def test_demo_changes_the_cluster_and_gives_every_byte_back(files: Path, scratch
         "told n5 to leave",
         "n5 has handed over and left",
         "check is clean: all replicas of 64 partitions agree, no hints pending",
-        "only n1, n2 up: Ada chose the light theme, and Alan logged out",
-        "only n3, n4, n6 up: Ada chose the dark theme, and Alan's session was extended",
+        "only n1, n2 up: Ada chose the light theme, Alan logged out, and 40 views came",
+        "only n3, n4, n6 up: Ada chose dark, Alan's session was extended, and 80 views came",
         "all nodes up: Ada has the dark theme, and Alan is still logged out",
+        "the counter has all 120 views, each once",
         "a steady load for 8 s, while n1 freezes for 2 s and n2 is killed",
     ]
     assert lines[-3] == "demo: no request failed, and all 1,125 writes were read back."

@@ -7,7 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from dynafast import AsyncAtomicSortedMap, AsyncClient, AsyncSortedMap, AtomicSortedMap, Client, SortedMap
+from dynafast import (
+    AsyncAtomicSortedMap,
+    AsyncClient,
+    AsyncCounter,
+    AsyncSortedMap,
+    AtomicSortedMap,
+    Client,
+    Counter,
+    SortedMap,
+)
 from dynafast.client.atomic import AsyncAtomic, Atomic
 
 ROOT = Path(__file__).parents[2]
@@ -16,6 +25,7 @@ HEADER, unasync, GENERATED = GENERATOR["HEADER"], GENERATOR["unasync"], GENERATO
 PAIRS = [
     (Client, AsyncClient),
     (Atomic, AsyncAtomic),
+    (Counter, AsyncCounter),
     (SortedMap, AsyncSortedMap),
     (AtomicSortedMap, AsyncAtomicSortedMap),
 ]

@@ -58,6 +58,7 @@ def test_scenarios_do_not_count(tmp_path):
     [
         ("hot_users", "nameless-change", "linearizable"),
         ("visitors", "session-last-write-wins", "logout-holds"),
+        ("counter_users", "reset-by-an-increment", "counted-once"),
     ],
 )
 def test_users_with_keys_of_their_own_notice_a_bug(users, bug, invariant):

@@ -28,7 +28,9 @@ def checked_series(key: bytes | str, window: float | timedelta | None) -> Series
 def checked_amount(name: str, amount: object) -> int:
     """Return the argument of that *name* as a plain integer."""
     if not isinstance(amount, int) or isinstance(amount, bool):
-        raise TypeError(f"{name} must be an integer, not {type(amount).__name__}: count in a smaller unit, such as cents")
+        raise TypeError(
+            f"{name} must be an integer, not {type(amount).__name__}: count in a smaller unit, such as cents"
+        )
     if not -(2**63) <= amount < 2**63:
         raise BadRequestError(f"{name} must be an integer of 64 bits, from {-(2**63)} to {2**63 - 1}")
     return int(amount)

@@ -43,6 +43,12 @@ def read(call: Call, series: Series, options: Options, *, previous: bool = False
     return view
 
 
+def read_window(call: Call, window: Window) -> CounterSteps[View]:
+    """Read a given window with the cluster's quorum, and write nothing. The client must have heard from a node."""
+    view, _ = yield from survey(call, window, {})
+    return view
+
+
 def _survey_at(call: Call, series: Series, options: Options, ago_ms: int) -> CounterSteps[View]:
     """Read the window of a moment. If the response shows that the client's time was wrong, read the right one."""
     began = call.after(0)

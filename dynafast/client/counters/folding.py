@@ -19,7 +19,7 @@ from dynafast.protocol import Op, is_uint
 FOLD_S = 0.1  # the time for a fold, unless the cluster has proved slower
 FOLD_MAX_S = 3.0
 TRIPS = 20  # a fold may take so many times as long as the read before it
-TRASH_PAGES = 4  # in which a fold looks for lanes to delete; tombstones can fill them until GC has run
+TRASH_PAGES = 2  # in which a fold looks for lanes to delete; tombstones can fill them until GC has run
 STRICT: Options = {"sloppy": False}
 
 
@@ -90,9 +90,13 @@ def seal(call: Call, window: Window, horizon: Horizon) -> CounterSteps[bool]:
     for era, one in base.items():
         if one.sealed >= start and not is_later_era(era, horizon.era):
             base[era] = sealed(one, era, view, horizon.time)
+    swept = memory_of(call._core).swept
+    if not any(one.old for one in base.values()):
+        swept.pop(window.id, None)  # a lane may have arrived late, or its deletion may have failed
     doomed: list[Lane] = []
     if any(not one.old or abs(view.time - one.since) >= tuning.delay_ms for one in base.values()):
-        trash = yield from scan(call, window, reads, 0, most=tuning.deleted_count, pages=TRASH_PAGES)
+        after = swept.get(window.id, 0)
+        trash = yield from scan(call, window, reads, after, most=tuning.deleted_count, pages=TRASH_PAGES)
         doomed = [lane for lane in trash.lanes if lane.end <= deletable(base.get(lane.era, Fold()), view.time, tuning)]
         base = {era: _awaiting_deletion(one, era, trash, view.time) for era, one in base.items()}
     if doomed or base != view.base:
@@ -101,6 +105,7 @@ def seal(call: Call, window: Window, horizon: Horizon) -> CounterSteps[bool]:
     if doomed:
         removals = [(lane.name, lane.context) for lane in doomed]
         yield from call._remove(window.series.items, removals, {}, left_s(call))
+        swept.keep(window.id, next((lane for lane in trash.lanes if lane not in doomed), doomed[-1]).end - 1)
     return start < view.reach < horizon.time or len(doomed) >= tuning.deleted_count
 
 
@@ -110,7 +115,7 @@ def read_by_all(replicas: int) -> Options:
 
 
 def written_to_all(replicas: int) -> Options:
-    """Return the options of a seal's put. No replica may have the deletion of a lane without the base that covers it."""
+    """Return the options of a seal's put. No replica may delete a lane without having the base that covers it."""
     return {**STRICT, "w": replicas, "dw": replicas}
 
 

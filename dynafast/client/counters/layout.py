@@ -4,10 +4,11 @@ All times are milliseconds of the cluster's time.
 """
 
 import json
+import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from dynafast._ext.keys import item_start
+from dynafast._ext.keys import item_start, split_item
 from dynafast.client.calls.items import Items
 from dynafast.errors import RefusedError
 from dynafast.protocol import ITEM_PREFIX
@@ -17,6 +18,7 @@ BASE, ZERO = b"base", b"zero"  # these sort after the lanes, whose names begin w
 NEVER = 10**15 - 1  # later than any time
 GRACE_MS = 90_000  # a window's items outlast its last read by this much, which exceeds the timeout of any call
 NAME_MAX = 100
+_WINDOW = re.compile(rb"#counter/(0|[1-9]\d{0,14})/(0|[1-9]\d{0,14})/")
 
 
 class Tuning(NamedTuple):
@@ -39,8 +41,8 @@ class Tuning(NamedTuple):
     pause_s: float = 10.0
     ripe_count: int = 16
     page_count: int = 1000
-    folded_count: int = 1000
-    deleted_count: int = 128
+    folded_count: int = 250
+    deleted_count: int = 48
 
 
 class Fold(NamedTuple):
@@ -118,6 +120,13 @@ class Window:
         self.prefix = b"%s%d/%d/" % (MARK, series.length_ms, start)
         self.id = series.items.head + self.prefix
 
+    @classmethod
+    def of(cls, id: bytes) -> "Window":
+        """Return the window with an id that `window_id` has found."""
+        key, prefix = split_item(id) or (b"", b"")
+        _, length_ms, start, _ = prefix.split(b"/")
+        return cls(Series(key, int(length_ms)), int(start))
+
     def after(self, end: int) -> bytes:
         """Return the name at which the lanes begin that end later than *end*. For `NEVER`, that is the base."""
         return self.prefix + (BASE if end >= NEVER else b"%015d" % (end + 1))
@@ -168,10 +177,11 @@ def read_zero(values: Iterable[bytes]) -> Zero:
     return max(Zero._make(_numbers(json.loads(value))) for value in values)
 
 
-def counter_head(stored_key: bytes) -> bytes | None:
-    """Return what the stored keys of all items of a counter begin with, if this is one of them; otherwise None."""
-    start = item_start(stored_key) if MARK in stored_key and stored_key.startswith(ITEM_PREFIX) else 0
-    return stored_key[:start] if start and stored_key.startswith(MARK, start) else None
+def window_id(stored_key: bytes) -> bytes | None:
+    """Return the `Window.id` of an item by its stored key, or None if that is not a counter's."""
+    start = item_start(stored_key) if stored_key.startswith(ITEM_PREFIX) else 0
+    found = _WINDOW.match(stored_key, start) if start else None
+    return stored_key[: found.end()] if found else None
 
 
 def foreign_item(series: Series, name: bytes) -> RefusedError:

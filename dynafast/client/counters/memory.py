@@ -37,6 +37,7 @@ class Memory:
         batches: the increments that wait for the next put of each lane.
         heads: the base and the zero that were last read in each window.
         next_folds, next_checks: when a window may next be folded, and when a key must be checked for other items.
+        swept: the time up to which this client has deleted each window's lanes, so that it skips their tombstones.
         fold_s: the time that a fold has needed here, if that is more than usual.
     """
 
@@ -50,6 +51,7 @@ class Memory:
         self.heads: Recent[tuple[Base, Zero]] = Recent()
         self.next_folds: Recent[float] = Recent()
         self.next_checks: Recent[float] = Recent()
+        self.swept: Recent[int] = Recent()
         self.fold_s = 0.0
 
     def time(self, at: float | None = None) -> int:

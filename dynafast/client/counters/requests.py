@@ -46,6 +46,20 @@ class View:
     time: int = 0
     is_sloppy: bool = False
 
+    def take(self, name: bytes, values: list[bytes], context: bytes | None) -> None:
+        """Add an item with its siblings. Raises RefusedError if no counter has written it."""
+        kind = name[len(self.window.prefix) :]
+        try:
+            if kind == BASE:
+                base = layout.read_base(values)
+                self.base, self.base_context = {era: trusted(fold, self.time) for era, fold in base.items()}, context
+            elif kind == ZERO:
+                self.zero, self.zero_context = layout.read_zero(values), context
+            else:
+                self.lanes.append(self.window.read_lane(name, values, context))
+        except (TypeError, ValueError):
+            raise layout.foreign_item(self.window.series, name) from None
+
     def fold(self, era: str) -> Fold:
         """Return what the base says of an era."""
         return self.base.get(era) or Fold()
@@ -118,7 +132,7 @@ def _check_key(call: Call, series: Series) -> CounterSteps[bool]:
 def scan(
     call: Call, window: Window, options: Options, after: int, *, most: int = NEVER, pages: int = NEVER
 ) -> CounterSteps[View]:
-    """Read the lanes that end *after* a time, then the base, then the zero. Stop at *most* lanes, or so many *pages*."""
+    """Read the lanes that end *after* a time, the base and the zero. Stop at *most* lanes, or so many *pages*."""
     view, page_count = View(window), window.series.tuning.page_count
     options = {**options, "prefix": window.prefix, "start": window.after(after), "limit": min(most, page_count)}
     while True:
@@ -126,7 +140,7 @@ def scan(
         view.time, view.is_sloppy = to_ms(page.time), view.is_sloppy or page.degraded or page.fallbacks > 0
         memory_of(call._core).hear(view.time)
         for name, versions, context in page.rows:
-            _take(view, name, [version[4] for version in versions], context)
+            view.take(name, [version[4] for version in versions], context)
         pages -= 1
         if page.cursor is None:
             return view
@@ -136,23 +150,8 @@ def scan(
         options["cursor"] = page.cursor
 
 
-def _take(view: View, name: bytes, values: list[bytes], context: bytes | None) -> None:
-    window = view.window
-    kind = name[len(window.prefix) :]
-    try:
-        if kind == BASE:
-            base = layout.read_base(values)
-            view.base, view.base_context = {era: trusted(fold, view.time) for era, fold in base.items()}, context
-        elif kind == ZERO:
-            view.zero, view.zero_context = layout.read_zero(values), context
-        else:
-            view.lanes.append(window.read_lane(name, values, context))
-    except (TypeError, ValueError):
-        raise layout.foreign_item(window.series, name) from None
-
-
 def trusted(fold: Fold, now: int) -> Fold:
-    """Return a fold without its summary if a wrong clock has put that into the future, where it would hide new lanes."""
+    """Return a fold without its summary if a wrong clock has put that into the future, where it hides new lanes."""
     return fold._replace(cut=fold.sealed, total=fold.sealed_total) if fold.cut > now else fold
 
 

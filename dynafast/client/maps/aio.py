@@ -323,7 +323,9 @@ class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)
         return await self._run(
-            lambda call: atomic_calls.update(call, key, function, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
+            lambda call: atomic_calls.update(
+                call, key, function, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options
+            )
         )
 
 

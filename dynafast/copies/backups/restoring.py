@@ -12,6 +12,7 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import item_key, items_prefix, split_item
 from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call
+from dynafast.client.counters.layout import window_id
 from dynafast.copies.backups.files import Summary
 from dynafast.copies.backups.merging import Merged, merged
 from dynafast.copies.backups.repository import BackupError, UnusableError
@@ -26,7 +27,7 @@ from dynafast.copies.states import ATOMIC_ITEMS, scope_text, table_of, table_row
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.errors import AccessDeniedError, RefusedError
-from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, database_prefix
+from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, database_prefix
 from dynafast.tokens import claim
 from dynafast.wording import count_text
 
@@ -72,6 +73,7 @@ class _Restore:
         self._prefix = b""  # beyond it, nothing is checked, written or deleted
         self._saved_tables: set[str] = set()  # the names in any of the backup's files
         self._records: set[bytes] = set()  # the stored keys of the cluster's catalog of tables
+        self._counters: set[bytes] = set()  # the ids of the counters' windows that were restored over existing data
         self._part = 0.0  # of the ring, that has been read
 
     def check_cluster(self, summary: Summary) -> Job[None]:
@@ -153,13 +155,19 @@ class _Restore:
         def pages() -> Iterator[Page[StatePage]]:
             for page in paced(self._key_pages(backup), self._request.rate):
                 self._part = part_before(page.content.first)
+                if self._overwrite:
+                    self._counters.update(filter(None, map(window_id, page.content.split((ITEM_PREFIX,))[0].keys())))
                 yield page
 
         yield from copy(Pages(pages()), self._sink, self._meter("restore"), writers=WRITERS_COUNT)
-        if self._request.exact:
+        if self._request.exact or self._counters:
             yield from self._read_catalog()
             meter = self._meter("delete others")
-            yield from self._sink.delete_others(self._key_pages(backup), self._prefix, self._is_of_tables, meter)
+            yield from self._sink.delete_others(self._key_pages(backup), self._prefix, self._is_spared, meter)
+
+    def _is_spared(self, key: bytes) -> bool:
+        """Whether a key that the backup lacks stays. A counter's newer items must not mix with its restored ones."""
+        return self._is_of_tables(key) if self._request.exact else window_id(key) not in self._counters
 
     def _meter(self, step: str) -> Meter:
         return Meter(step, self._request.progress, rate=self._request.rate, part=lambda: self._part)
@@ -203,6 +211,8 @@ class _Restore:
                 f"the fencing tokens of {count_text(self._sink.lost_fences, 'deleted or expired key')} are left out,"
                 " because a node runs an earlier release"
             )
+        if self._counters:
+            yield "restart the programs that add to counters, or they write their increments since the backup again"
         for name in sorted(self._saved_tables):
             if f"{name}/".encode() == self._prefix:
                 yield f"the table {name!r} is left alone, since its name lacks the prefix: --table {name} restores it"

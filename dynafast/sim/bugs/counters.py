@@ -57,7 +57,8 @@ miscounts = showing("counted-once")
 BUGS = {
     # Rules 1 to 3: lanes
     "lane-is-shared": miscounts(
-        "counter-on-both-sides", instead(adding, "new_lane", lambda _call, window, end, era: window.new_lane(end, era, 0))
+        "counter-on-both-sides",
+        instead(adding, "new_lane", lambda _call, window, end, era: window.new_lane(end, era, 0)),
     ),
     "refused-amount-stays": miscounts(
         "increment-refused-between-two-others", instead(adding, "after_refusal", lambda _before, refused: refused)
@@ -74,7 +75,9 @@ BUGS = {
         "lanes-deleted-during-a-read", around(reading, "_scan_after_head", _with_the_first_base)
     ),
     "zero-after-lanes": miscounts("reset-during-a-read", around(reading, "_scan_after_head", _with_the_last_zero)),
-    "read-ignores-earlier-cut": miscounts("counter-across-a-clock-reset", instead(reading, "is_listed", lambda *_: True)),
+    "read-ignores-earlier-cut": miscounts(
+        "counter-across-a-clock-reset", instead(reading, "is_listed", lambda *_: True)
+    ),
     # Rule 5: the horizon
     "horizon-ignores-hints": miscounts("increment-waits-as-a-hint", instead(horizon, "is_drained", lambda _of: True)),
     "horizon-skips-dead-members": miscounts(
@@ -88,7 +91,8 @@ BUGS = {
     ),
     # Rules 6 to 8: folds
     "seal-from-a-quorum": miscounts(
-        "increment-on-one-replica", *(instead(folding, name, lambda _n: {}) for name in ("read_by_all", "written_to_all"))
+        "increment-on-one-replica",
+        *(instead(folding, name, lambda _n: {}) for name in ("read_by_all", "written_to_all")),
     ),
     "seal-builds-on-summary": miscounts(
         "increment-waits-on-dead-fallbacks", around(folding, "sealed", _from_the_summary)

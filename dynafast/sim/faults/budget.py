@@ -7,7 +7,7 @@ that has seen that one, has an intact and synced copy on another disk.
 from collections.abc import Sequence
 
 from dynafast._ext.data.atomic import ACCEPTED
-from dynafast.client.counters.layout import counter_head
+from dynafast.client.counters.layout import window_id
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.history import KeyHistory, joined
@@ -67,7 +67,7 @@ class Budget:
 
     def _spares_counters(self, host: Host) -> bool:
         """Whether other disks have all that the disk of *host* has of counters, acknowledged or not."""
-        keys = [key for object_key in host.disk.object_keys() if counter_head(key := object_key[8:])]
+        keys = [key for object_key in host.disk.object_keys() if window_id(key := object_key[8:])]
         return all(
             self._elsewhere(host, key).get(actor, 0) >= counter
             for key in keys

@@ -290,7 +290,7 @@ def open_lane_beside_a_seal(tally: Tally) -> None:
 
 
 def increment_on_one_replica(tally: Tally) -> None:
-    """A degraded increment is on one replica, which has had no space for hints. The other two cannot seal without it."""
+    """A degraded increment is on one replica, which had no space for hints. The other two cannot seal without it."""
     alone = tally.replicas[2]
     tally.cut_off([alone])
     tally.add(tally.program(alone), timeout_s=4, degrade=True)

@@ -11,8 +11,7 @@ from random import Random
 from dynafast.client.calls import Call
 from dynafast.client.counters import calls, folding
 from dynafast.client.counters.layout import Series, Tuning, Window
-from dynafast.client.counters.reading import survey
-from dynafast.client.counters.requests import CounterSteps, Options, View
+from dynafast.client.counters.requests import CounterSteps, Options, View, prepare
 from dynafast.errors import DynafastError, WriteUncertainError
 from dynafast.sim.checks.counters import CounterHistory
 from dynafast.sim.checks.history import ViolationError
@@ -33,8 +32,10 @@ QUICK = Tuning(
     folded_count=8,
     deleted_count=8,
 )
+LARGE_PAGES = QUICK._replace(page_count=1000, folded_count=1000)  # where round trips would only make a run longer
 TASKS = 2  # of each program, which share its lanes
-CALLS, LATE_CALLS = 24, 6  # of each task while faults strike, and while the cluster heals
+CALLS = 24  # of each task, while faults strike
+LATE_NS = 2 * SECOND  # for which it continues afterwards
 LOSING = frozenset({"wipe", "remove", "replace", "lose_host", "lose_zone"})  # these take copies from replicas
 LOSING_UNSYNCED = frozenset({"power", "bad_flush"})
 FOLDS_MAX = 100  # in the last check of a window
@@ -85,15 +86,18 @@ class Counting(Program):
 
     def check_windows(self, history: CounterHistory) -> Script[None]:
         """Check each window that has an increment, in a cluster that has converged."""
-        for start in sorted({0, *(one.window or 0 for one in history.increments)}):
-            yield from self._check_window(history, history.series.window_at(start))
+        yield from self.calling(partial(prepare, series=history.series))
+        tuning = history.series.tuning._replace(page_count=1000, folded_count=1000)
+        series = Series(history.series.items.key, history.series.length_ms, tuning)
+        for start in sorted({one.window for one in history.increments if one.window is not None} or {0}):
+            yield from self._check_window(history, series.window_at(start))
 
     def _check_window(self, history: CounterHistory, window: Window) -> Script[None]:
         """Read a window before and after each seal. It must be exact once no summary is left."""
         has_work = history.series.folds
         for _ in range(FOLDS_MAX):
             began_ns = self._world.now
-            view, _ = yield from self.calling(lambda call: survey(call, window, {}))
+            view = yield from self.calling(partial(calls.read_window, window=window))
             history.check(view, began_ns, is_final=not view.has_summary())
             if not (has_work or view.has_summary()):
                 return
@@ -121,9 +125,10 @@ class CounterUsers:
         self._sim = sim
         options, self.tasks = sim.options, list[Task]()
         losing = LOSING if options.group else LOSING | LOSING_UNSYNCED
+        tuning = LARGE_PAGES if options.distance_ms else QUICK
         lengths = {"views": 0, "score": 0, "tries": sim.world.random("windows").choice([1000, 30_000])}
         self._histories = [
-            CounterHistory(sim, Series(key, length_ms, QUICK), keeps_quorums=losing.isdisjoint(options.weights))
+            CounterHistory(sim, Series(key, length_ms, tuning), keeps_quorums=losing.isdisjoint(options.weights))
             for key, length_ms in lengths.items()
         ]
         for number in range(count):
@@ -142,7 +147,8 @@ class CounterUsers:
                 yield Sleep(SECOND)
             if sim.may_continue():
                 yield from self._call(program, rng)
-        for _ in range(LATE_CALLS):
+        until_ns = sim.world.now + LATE_NS
+        while sim.world.now < until_ns:
             yield Sleep(rng.randrange(1, 600 * MS))
             yield from self._call(program, rng)
 
