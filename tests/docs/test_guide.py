@@ -63,7 +63,7 @@ def said_by(folder: Path) -> list[Path]:
     return sorted(folder.glob("said-*"))
 
 
-@pytest.mark.parametrize("page", ["docs/guide/modelling.md", "docs/guide/client.md", "docs/guide/items.md"])
+@pytest.mark.parametrize("page", [f"docs/guide/{name}.md" for name in ("modelling", "client", "items", "counters")])
 def test_programs_print_what_their_comments_say(three: Cluster, tmp_path: Path, page: str) -> None:
     programs = [text for text, is_program in examples(page) if is_program]
     assert programs
