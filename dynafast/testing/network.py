@@ -14,8 +14,8 @@ Group = Node | Iterable[Node]
 
 
 def place_of(node: Node) -> str:
-    """Return the relay's name for a node. A replacement has the name of its predecessor, but not its directory."""
-    return node.folder.name
+    """Return the relay's name for a node. A replacement has the name of its predecessor, so that will not do."""
+    return f"{node.name}@{id(node):x}"
 
 
 def as_nodes(group: Group, known: Sequence[Node]) -> list[Node]:

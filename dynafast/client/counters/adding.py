@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from dynafast._ext.client.exchange import Wait
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
-from dynafast.client.counters.layout import Lane, Window, encode
+from dynafast.client.counters.layout import CounterWindow, Lane, encode
 from dynafast.client.counters.memory import Memory, memory_of
 from dynafast.client.counters.requests import CounterSteps, Options, left_s, put
 from dynafast.client.results import PutResult
@@ -32,7 +32,9 @@ class Increments:
     outcome: PutResult | DynafastError | None = None
 
 
-def add_to_lane(call: Call, window: Window, amount: int, options: Options) -> CounterSteps[tuple[PutResult, bool]]:
+def add_to_lane(
+    call: Call, window: CounterWindow, amount: int, options: Options
+) -> CounterSteps[tuple[PutResult, bool]]:
     """Rule 2: a lane has one put in flight. The increments that wait meanwhile share the next one.
 
     Return the acknowledgement, and whether this call has sent the first put of a new lane.
@@ -64,7 +66,9 @@ def add_to_lane(call: Call, window: Window, amount: int, options: Options) -> Co
     raise WriteUncertainError(UNCONFIRMED)
 
 
-def _send(call: Call, window: Window, key: bytes, batch: Increments, options: Options) -> CounterSteps[PutResult]:
+def _send(
+    call: Call, window: CounterWindow, key: bytes, batch: Increments, options: Options
+) -> CounterSteps[PutResult]:
     """Put the lane of a batch. If the caller is cancelled or runs out of time, the next one in the batch continues.
 
     The lane is out of the memory meanwhile. It returns only with a known outcome, so it never has two writers.
@@ -95,7 +99,7 @@ def _send(call: Call, window: Window, key: bytes, batch: Increments, options: Op
     return written
 
 
-def _take_lane(call: Call, memory: Memory, window: Window, key: bytes) -> Lane:
+def _take_lane(call: Call, memory: Memory, window: CounterWindow, key: bytes) -> Lane:
     """Rule 1: return the client's lane, or a new one if that could end before the call does."""
     tuning, lane = window.series.tuning, memory.lanes.pop(key, None)
     done_by = memory.time() + int(1000 * left_s(call)) + tuning.lease_min_ms // 5
@@ -105,7 +109,7 @@ def _take_lane(call: Call, memory: Memory, window: Window, key: bytes) -> Lane:
     return new_lane(call, window, done_by + lease_ms if window.series.folds else window.expiry, memory.era)
 
 
-def new_lane(call: Call, window: Window, end: int, era: str) -> Lane:
+def new_lane(call: Call, window: CounterWindow, end: int, era: str) -> Lane:
     """Return a lane that no other client has."""
     return window.new_lane(end, era, call._core.random.getrandbits(64))
 
@@ -115,7 +119,7 @@ def after_refusal(before: Lane, _refused: Lane) -> Lane:
     return before
 
 
-def is_in_time(window: Window, lane: Lane, told: int) -> bool:
+def is_in_time(window: CounterWindow, lane: Lane, told: int) -> bool:
     """Rule 3: whether a node has responded before the lane's end, so that no seal can have missed the put.
 
     A response from long before the window shows that the client's time was wrong.

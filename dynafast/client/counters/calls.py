@@ -5,7 +5,7 @@ from contextlib import suppress
 from dynafast.client.calls import Call
 from dynafast.client.counters.adding import add_to_lane
 from dynafast.client.counters.folding import STRICT, fold_if_due
-from dynafast.client.counters.layout import ZERO, Series, Window, Zero, encode
+from dynafast.client.counters.layout import ZERO, CounterWindow, Series, Zero, encode
 from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.reading import FIRST_COUNT, survey
 from dynafast.client.counters.requests import CHECK_S, CounterSteps, Options, View, left_s, prepare, put, subcall
@@ -13,7 +13,7 @@ from dynafast.client.results import PutResult
 from dynafast.errors import DynafastError, UnavailableError
 
 
-def add(call: Call, series: Series, amount: int, options: Options) -> CounterSteps[tuple[Window, PutResult]]:
+def add(call: Call, series: Series, amount: int, options: Options) -> CounterSteps[tuple[CounterWindow, PutResult]]:
     """Add to the window in which the call has begun. *options* are those of the put."""
     began = call.after(0)
     yield from prepare(call, series)
@@ -24,7 +24,7 @@ def add(call: Call, series: Series, amount: int, options: Options) -> CounterSte
     return window, written
 
 
-def _look_after(call: Call, window: Window) -> CounterSteps[None]:
+def _look_after(call: Call, window: CounterWindow) -> CounterSteps[None]:
     """Fold a counter that perhaps nobody reads. One new lane in `Tuning.ripe_count` pays for that."""
     began, part = call.after(0), subcall(call, min(CHECK_S, left_s(call) / 4))
     with suppress(DynafastError):
@@ -43,7 +43,7 @@ def read(call: Call, series: Series, options: Options, *, previous: bool = False
     return view
 
 
-def read_window(call: Call, window: Window) -> CounterSteps[View]:
+def read_window(call: Call, window: CounterWindow) -> CounterSteps[View]:
     """Read a given window with the cluster's quorum, and write nothing. The client must have heard from a node."""
     view, _ = yield from survey(call, window, {})
     return view

@@ -9,7 +9,17 @@ from typing import NamedTuple
 
 from dynafast._ext.client.messages import Request
 from dynafast.client.calls import Call
-from dynafast.client.counters.layout import BASE, Base, Fold, Lane, Tuning, Window, encode, era_name, is_later_era
+from dynafast.client.counters.layout import (
+    BASE,
+    Base,
+    CounterWindow,
+    Fold,
+    Lane,
+    Tuning,
+    encode,
+    era_name,
+    is_later_era,
+)
 from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.reading import survey
 from dynafast.client.counters.requests import CounterSteps, Options, View, left_s, put, scan, subcall
@@ -82,7 +92,7 @@ def ask_horizon(call: Call) -> CounterSteps[Horizon | None]:
 # ---- seals
 
 
-def seal(call: Call, window: Window, horizon: Horizon) -> CounterSteps[bool]:
+def seal(call: Call, window: CounterWindow, horizon: Horizon) -> CounterSteps[bool]:
     """Rules 6 and 7: add the lanes up to the horizon to the base, and delete those that were sealed long ago."""
     tuning, reads = window.series.tuning, read_by_all(horizon.replicas)
     view, start = yield from survey(call, window, reads, mark="sealed", era=horizon.era, most=tuning.folded_count)
@@ -157,7 +167,7 @@ def summary_cut(now: int, tuning: Tuning) -> int:
     return now - tuning.margin_ms
 
 
-def summarise(call: Call, window: Window, cut: int) -> CounterSteps[bool]:
+def summarise(call: Call, window: CounterWindow, cut: int) -> CounterSteps[bool]:
     """Rule 8: spare readers the lanes that end by *cut*. No seal builds on this, and it lets nothing be deleted."""
     view, start = yield from survey(call, window, STRICT, most=window.series.tuning.folded_count)
     base, end = _with_eras(view, memory_of(call._core).era), min(cut, view.reach)

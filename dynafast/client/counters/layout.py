@@ -98,12 +98,12 @@ class Series:
         """Whether lanes end before their window expires, so that they can be folded."""
         return not 0 < self.length_ms <= self.tuning.delay_ms
 
-    def window_at(self, time: int) -> "Window":
+    def window_at(self, time: int) -> "CounterWindow":
         """Return the window in which a time lies."""
-        return Window(self, time - time % self.length_ms if self.length_ms else 0)
+        return CounterWindow(self, time - time % self.length_ms if self.length_ms else 0)
 
 
-class Window:
+class CounterWindow:
     """The names of the items that hold one count.
 
     Attributes:
@@ -121,7 +121,7 @@ class Window:
         self.id = series.items.head + self.prefix
 
     @classmethod
-    def of(cls, id: bytes) -> "Window":
+    def of(cls, id: bytes) -> "CounterWindow":
         """Return the window with an id that `window_id` has found."""
         key, prefix = split_item(id) or (b"", b"")
         _, length_ms, start, _ = prefix.split(b"/")
@@ -178,7 +178,7 @@ def read_zero(values: Iterable[bytes]) -> Zero:
 
 
 def window_id(stored_key: bytes) -> bytes | None:
-    """Return the `Window.id` of an item by its stored key, or None if that is not a counter's."""
+    """Return the `CounterWindow.id` of an item by its stored key, or None if that is not a counter's."""
     start = item_start(stored_key) if stored_key.startswith(ITEM_PREFIX) else 0
     found = _WINDOW.match(stored_key, start) if start else None
     return stored_key[: found.end()] if found else None

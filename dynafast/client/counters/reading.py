@@ -1,7 +1,7 @@
 """Reads the lanes and the base of a window so that they fit together (rule 4 of docs/internals/counters.md)."""
 
 from dynafast.client.calls import Call
-from dynafast.client.counters.layout import NEVER, Base, Window, Zero
+from dynafast.client.counters.layout import NEVER, Base, CounterWindow, Zero
 from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.requests import CounterSteps, Mark, Options, View, scan
 from dynafast.errors import RefusedError, UnavailableError
@@ -11,7 +11,13 @@ TRIES = 3
 
 
 def survey(
-    call: Call, window: Window, options: Options, *, mark: Mark = "cut", era: str | None = None, most: int = NEVER
+    call: Call,
+    window: CounterWindow,
+    options: Options,
+    *,
+    mark: Mark = "cut",
+    era: str | None = None,
+    most: int = NEVER,
 ) -> CounterSteps[tuple[View, int]]:
     """Rule 4: read the zero, then the lanes that end after the base's *mark*, and then the base again.
 

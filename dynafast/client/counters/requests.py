@@ -9,7 +9,7 @@ from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call, Step
 from dynafast.client.counters import layout
-from dynafast.client.counters.layout import BASE, MARK, NEVER, ZERO, Base, Fold, Lane, Series, Window, Zero
+from dynafast.client.counters.layout import BASE, MARK, NEVER, ZERO, Base, CounterWindow, Fold, Lane, Series, Zero
 from dynafast.client.counters.memory import memory_of
 from dynafast.client.results import PutResult
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, RefusedError
@@ -36,7 +36,7 @@ class View:
         is_sloppy: whether a response has counted a fallback, or was degraded.
     """
 
-    window: Window
+    window: CounterWindow
     base: Base = field(default_factory=dict)
     zero: Zero = field(default_factory=Zero)
     base_context: bytes | None = None
@@ -130,7 +130,7 @@ def _check_key(call: Call, series: Series) -> CounterSteps[bool]:
 
 
 def scan(
-    call: Call, window: Window, options: Options, after: int, *, most: int = NEVER, pages: int = NEVER
+    call: Call, window: CounterWindow, options: Options, after: int, *, most: int = NEVER, pages: int = NEVER
 ) -> CounterSteps[View]:
     """Read the lanes that end *after* a time, the base and the zero. Stop at *most* lanes, or so many *pages*."""
     view, page_count = View(window), window.series.tuning.page_count
@@ -156,7 +156,7 @@ def trusted(fold: Fold, now: int) -> Fold:
 
 
 def put(
-    call: Call, window: Window, name: bytes, value: bytes, context: bytes | None, options: Options
+    call: Call, window: CounterWindow, name: bytes, value: bytes, context: bytes | None, options: Options
 ) -> CounterSteps[PutResult]:
     """Write an item of a window."""
     core = call._core
@@ -167,6 +167,6 @@ def put(
     return written
 
 
-def ttl_ms(window: Window, now: int, stamp: int) -> int:
+def ttl_ms(window: CounterWindow, now: int, stamp: int) -> int:
     """Rule 10: all items of a window expire together. A TTL counts from the put's *stamp*, unless that is far off."""
     return max(1, window.expiry - (stamp if abs(stamp - now) <= MAX_OFFSET_MS else now))

@@ -7,7 +7,7 @@ from dynafast._ext.request.view import Peer
 from dynafast.client.calls import Call
 from dynafast.client.counters import adding, calls, folding, layout, reading, requests
 from dynafast.client.counters.adding import Increments
-from dynafast.client.counters.layout import NEVER, Fold, Series, Window
+from dynafast.client.counters.layout import NEVER, CounterWindow, Fold, Series
 from dynafast.client.counters.requests import CounterSteps, Options, View
 from dynafast.core.cluster import identity
 from dynafast.core.gc import horizon
@@ -15,7 +15,9 @@ from dynafast.core.gc.horizon import Horizon
 from dynafast.sim.bugs.patches import Function, around, instead, nothing, showing, skipped
 
 
-def _in_a_new_lane(send: Function, call: Call, window: Window, key: bytes, batch: Increments, *rest: object) -> object:
+def _in_a_new_lane(
+    send: Function, call: Call, window: CounterWindow, key: bytes, batch: Increments, *rest: object
+) -> object:
     batch.lane = None
     return send(call, window, key, batch, *rest)
 
@@ -98,7 +100,7 @@ BUGS = {
         "increment-waits-on-dead-fallbacks", around(folding, "sealed", _from_the_summary)
     ),
     "lanes-deleted-at-once": miscounts("copy-during-a-seal", instead(folding, "deletable", lambda one, *_: one.sealed)),
-    "no-summary": showing("story: needs no lanes")(
+    "no-summary": showing("counter-serves: needs lanes")(
         "increment-waits-on-dead-fallbacks", instead(folding, "summarise", skipped(False))
     ),
     "sloppy-summary": miscounts("summary-on-the-small-side", instead(folding, "STRICT", {})),

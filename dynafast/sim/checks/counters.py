@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from dynafast._ext.clock import to_ms
-from dynafast.client.counters.layout import GRACE_MS, Series, Window
+from dynafast.client.counters.layout import GRACE_MS, CounterWindow, Series
 from dynafast.client.counters.requests import View
 from dynafast.client.results import PutResult
 from dynafast.protocol import Op
@@ -64,7 +64,7 @@ class CounterHistory:
         """Note that a call has raised an error."""
         call.outcome, call.ended_ns = "uncertain" if is_uncertain else "refused", self._sim.world.now
 
-    def acknowledge(self, call: CounterCall, written: PutResult, window: Window | None = None) -> None:
+    def acknowledge(self, call: CounterCall, written: PutResult, window: CounterWindow | None = None) -> None:
         """Note a success. A summary may hide it for a while if the node's time lagged by more than the margin."""
         sim, receipt = self._sim, written.receipt
         call.outcome, call.ended_ns, call.window = "acknowledged", sim.world.now, window and window.start

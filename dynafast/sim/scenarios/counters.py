@@ -12,6 +12,7 @@ from dynafast.core.background.packing import pack
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op
 from dynafast.sim.checks.counters import CounterHistory
+from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.clock_faults import reset_clock
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
@@ -24,7 +25,7 @@ ENDED_S = 3  # by then, the lane of an increment has ended
 HOUR_MS = 3_600_000
 
 
-class Tally(ScenarioCluster):
+class CounterCluster(ScenarioCluster):
     """Five nodes and one counter, which must be exact at the end."""
 
     def begin(self) -> None:
@@ -128,251 +129,261 @@ class Tally(ScenarioCluster):
 # ---- lanes
 
 
-def counter_on_both_sides(tally: Tally) -> None:
+def counter_on_both_sides(cluster: CounterCluster) -> None:
     """Both sides of a partition add to a window, and each reads its own increments. Afterwards all of them count."""
-    tally.use(MANUAL._replace(delay_ms=HOUR_MS), HOUR_MS)
-    small = [tally.replicas[0], tally.fallbacks[0]]
-    tally.cut_off(small)
-    for side in (small, tally.besides(*small)):
-        program = tally.program(*side)
+    cluster.use(MANUAL._replace(delay_ms=HOUR_MS), HOUR_MS)
+    small = [cluster.replicas[0], cluster.fallbacks[0]]
+    cluster.cut_off(small)
+    for side in (small, cluster.besides(*small)):
+        program = cluster.program(*side)
         for _ in range(3):
-            tally.add(program, timeout_s=10)
-        shown = tally.read(program).value()
-        own = sum(increment.amount for increment in tally.counted.increments[-3:])
-        tally.expect(shown == own, "a side reads its own increments")
+            cluster.add(program, timeout_s=10)
+        shown = cluster.read(program).value()
+        own = sum(increment.amount for increment in cluster.counted.increments[-3:])
+        cluster.expect(shown == own, "a side reads its own increments")
 
 
-def increment_refused_between_two_others(tally: Tally) -> None:
+def increment_refused_between_two_others(cluster: CounterCluster) -> None:
     """The lane's next put must not contain an amount that was refused."""
-    tally.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
-    program = tally.program()
-    tally.add(program, pw=3)
-    tally.take_down(tally.replicas[2])
-    tally.add(program, expected="refused", pw=3)
-    tally.heal()
-    tally.add(program, pw=3)
+    cluster.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
+    program = cluster.program()
+    cluster.add(program, pw=3)
+    cluster.take_down(cluster.replicas[2])
+    cluster.add(program, expected="refused", pw=3)
+    cluster.heal()
+    cluster.add(program, pw=3)
 
 
-def shared_put_outlasts_its_sender(tally: Tally) -> None:
+def shared_put_outlasts_its_sender(cluster: CounterCluster) -> None:
     """Two increments share a put, whose sender runs out of time. The other one sends it again, to the same lane."""
-    program = tally.program()
-    tally.add(program)
-    for host in tally.hosts:
+    program = cluster.program()
+    cluster.add(program)
+    for host in cluster.hosts:
         host.slow = 400
-    first = program.spawn(program.add(tally.counted))
-    tally.wait(0.001)
-    later = [program.spawn(program.add(tally.counted, timeout_s=limit_s)) for limit_s in (0.6, 5)]
-    tally.as_soon_as(lambda: first.done, "the first increment ends")
-    for host in tally.hosts:
+    first = program.spawn(program.add(cluster.counted))
+    cluster.wait(0.001)
+    later = [program.spawn(program.add(cluster.counted, timeout_s=limit_s)) for limit_s in (0.6, 5)]
+    cluster.as_soon_as(lambda: first.done, "the first increment ends")
+    for host in cluster.hosts:
         host.slow = 3000
-    tally.until(lambda: all(task.done for task in later), "the other increments end")
+    cluster.until(lambda: all(task.done for task in later), "the other increments end")
     outcomes = [task.result for task in later]
-    tally.expect(outcomes == ["uncertain", "acknowledged"], f"only the sender's outcome is unknown: {outcomes}")
+    cluster.expect(outcomes == ["uncertain", "acknowledged"], f"only the sender's outcome is unknown: {outcomes}")
 
 
-def old_total_returns_as_a_sibling(tally: Tally) -> None:
+def old_total_returns_as_a_sibling(cluster: CounterCluster) -> None:
     """A stranded retry brings back an earlier total of a lane, which is higher than the present one."""
-    tally.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
-    program = tally.program()
-    tally.add(program)
-    [first] = tally.read().lanes
-    tally.add(program, sign=-1)
-    key, value = tally.series.items.wire_key(first.name), encode((first.number, first.total))
+    cluster.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
+    program = cluster.program()
+    cluster.add(program)
+    [first] = cluster.read().lanes
+    cluster.add(program, sign=-1)
+    key, value = cluster.series.items.wire_key(first.name), encode((first.number, first.total))
     program.call(lambda call: call.put(key, value))
 
 
-def increment_after_its_lane_was_sealed(tally: Tally) -> None:
+def increment_after_its_lane_was_sealed(cluster: CounterCluster) -> None:
     """A client misses a step of the cluster's time, and adds to a lane that has been sealed."""
-    tally.use(MANUAL._replace(lease_min_ms=20_000, lease_max_ms=20_000))
-    program = tally.program()
-    tally.add(program)
-    tally.step_clocks(40_000)
-    tally.expect(tally.seal(), "there is a horizon")
-    tally.add(program, expected="")
-    tally.add(program)
+    cluster.use(MANUAL._replace(lease_min_ms=20_000, lease_max_ms=20_000))
+    program = cluster.program()
+    cluster.add(program)
+    cluster.step_clocks(40_000)
+    cluster.expect(cluster.seal(), "there is a horizon")
+    cluster.add(program, expected="")
+    cluster.add(program)
 
 
-def window_keeps_its_early_increments(tally: Tally) -> None:
+def window_keeps_its_early_increments(cluster: CounterCluster) -> None:
     """The items of a window last as long as it can be read, and then all of them expire."""
-    tally.use(Tuning(), 10_000)
-    tally.add()
-    tally.wait(9)
-    program = tally.program()
-    program.finish(program.check_windows(tally.counted))
-    tally.step_clocks(120_000)
-    tally.until(lambda: not any(host.disk.object_keys() for host in tally.hosts), "the window is gone")
+    cluster.use(Tuning(), 10_000)
+    cluster.add()
+    cluster.wait(9)
+    program = cluster.program()
+    program.finish(program.check_windows(cluster.counted))
+    cluster.step_clocks(120_000)
+    cluster.until(lambda: not any(host.disk.object_keys() for host in cluster.hosts), "the window is gone")
 
 
 # ---- reads and resets
 
 
-def lanes_deleted_during_a_read(tally: Tally) -> None:
+def lanes_deleted_during_a_read(cluster: CounterCluster) -> None:
     """Lanes are sealed and deleted after a reader has seen the base. It must look at the base again."""
-    tally.use(MANUAL._replace(page_count=2))
+    cluster.use(MANUAL._replace(page_count=2))
     for _ in range(5):
-        tally.add()
-    tally.read_around(tally.program(), 4, lambda: [tally.seal() for _ in range(3)])  # PING, check, first page, head
+        cluster.add()
+    cluster.read_around(
+        cluster.program(), 4, lambda: [cluster.seal() for _ in range(3)]
+    )  # PING, check, first page, head
 
 
-def reset_during_a_read(tally: Tally) -> None:
+def reset_during_a_read(cluster: CounterCluster) -> None:
     """An increment and a reset come between two pages of a read. It must not subtract what it has not added."""
-    tally.use(MANUAL._replace(page_count=2, lease_min_ms=60_000, lease_max_ms=60_000))
-    writer = tally.program()
-    tally.add(writer)
+    cluster.use(MANUAL._replace(page_count=2, lease_min_ms=60_000, lease_max_ms=60_000))
+    writer = cluster.program()
+    cluster.add(writer)
     for _ in range(4):
-        tally.add()
-    tally.read_around(tally.program(), 5, lambda: (tally.add(writer), writer.finish(writer.reset(tally.counted))))
+        cluster.add()
+    cluster.read_around(
+        cluster.program(), 5, lambda: (cluster.add(writer), writer.finish(writer.reset(cluster.counted)))
+    )
 
 
-def concurrent_resets(tally: Tally) -> None:
+def concurrent_resets(cluster: CounterCluster) -> None:
     """Two programs reset a counter at once. They take its increments away once, and later ones count."""
-    programs = [tally.program(), tally.program()]
+    programs = [cluster.program(), cluster.program()]
     for program in programs:
-        tally.add(program)
-    tasks = [program.spawn(program.reset(tally.counted)) for program in programs]
-    tally.until(lambda: all(task.done for task in tasks), "the resets end")
-    tally.add()
+        cluster.add(program)
+    tasks = [program.spawn(program.reset(cluster.counted)) for program in programs]
+    cluster.until(lambda: all(task.done for task in tasks), "the resets end")
+    cluster.add()
 
 
 # ---- the horizon and seals
 
 
-def _add_at_fallbacks(tally: Tally) -> None:
-    tally.cut_off(tally.fallbacks)
-    tally.add(tally.program(*tally.fallbacks), timeout_s=4)
-    tally.wait(2)
+def _add_at_fallbacks(cluster: CounterCluster) -> None:
+    cluster.cut_off(cluster.fallbacks)
+    cluster.add(cluster.program(*cluster.fallbacks), timeout_s=4)
+    cluster.wait(2)
 
 
-def increment_waits_as_a_hint(tally: Tally) -> None:
+def increment_waits_as_a_hint(cluster: CounterCluster) -> None:
     """Only fallbacks have an increment. They respond to everything, but are too busy to deliver it."""
-    _add_at_fallbacks(tally)
-    for host in tally.fallbacks:
+    _add_at_fallbacks(cluster)
+    for host in cluster.fallbacks:
         host.starved = True
-    tally.unite()
-    tally.settle()
-    tally.seal()
+    cluster.unite()
+    cluster.settle()
+    cluster.seal()
 
 
-def increment_waits_on_dead_fallbacks(tally: Tally) -> None:
+def increment_waits_on_dead_fallbacks(cluster: CounterCluster) -> None:
     """Only fallbacks have an increment, and they are down. A summary spares readers the other lanes meanwhile."""
-    tally.add()
-    _add_at_fallbacks(tally)
-    tally.kill(*tally.fallbacks)
-    tally.unite()
-    tally.seal()
-    tally.summarise()
-    tally.expect(not tally.read().unfolded(), "a reader needs no lanes")
-    tally.heal()
-    tally.wait(1)
-    tally.read(is_final=True)
+    cluster.add()
+    _add_at_fallbacks(cluster)
+    cluster.kill(*cluster.fallbacks)
+    cluster.unite()
+    cluster.seal()
+    cluster.summarise()
+    if cluster.read().unfolded():
+        raise ViolationError("counter-serves", "a reader needs lanes that have ended long ago")
+    cluster.heal()
+    cluster.wait(1)
+    cluster.read(is_final=True)
 
 
-def nodes_restart_after_their_promise(tally: Tally) -> None:
+def nodes_restart_after_their_promise(cluster: CounterCluster) -> None:
     """Two idle nodes promise a time, and restart where nobody tells them the time. Then they take an increment."""
-    tally.add()
-    tally.wait(15)
-    tally.expect(tally.seal(), "there is a horizon")
-    tally.part(tally.fallbacks)
-    for host in tally.fallbacks:
+    cluster.add()
+    cluster.wait(15)
+    cluster.expect(cluster.seal(), "there is a horizon")
+    cluster.part(cluster.fallbacks)
+    for host in cluster.fallbacks:
         host.lose_power(whole_tail=True)
-    tally.start(*tally.fallbacks)
-    tally.until(lambda: all(host.node.serves for host in tally.fallbacks), "the nodes serve")
-    tally.add(tally.program(*tally.fallbacks), timeout_s=4)
+    cluster.start(*cluster.fallbacks)
+    cluster.until(lambda: all(host.node.serves for host in cluster.fallbacks), "the nodes serve")
+    cluster.add(cluster.program(*cluster.fallbacks), timeout_s=4)
 
 
-def open_lane_beside_a_seal(tally: Tally) -> None:
+def open_lane_beside_a_seal(cluster: CounterCluster) -> None:
     """A seal leaves out a lane that still takes increments."""
-    tally.use(MANUAL._replace(lease_min_ms=20_000, lease_max_ms=20_000))
-    program = tally.program()
-    tally.add(program)
-    tally.expect(tally.seal(), "there is a horizon")
-    tally.add(program)
+    cluster.use(MANUAL._replace(lease_min_ms=20_000, lease_max_ms=20_000))
+    program = cluster.program()
+    cluster.add(program)
+    cluster.expect(cluster.seal(), "there is a horizon")
+    cluster.add(program)
 
 
-def increment_on_one_replica(tally: Tally) -> None:
+def increment_on_one_replica(cluster: CounterCluster) -> None:
     """A degraded increment is on one replica, which had no space for hints. The other two cannot seal without it."""
-    alone = tally.replicas[2]
-    tally.cut_off([alone])
-    tally.add(tally.program(alone), timeout_s=4, degrade=True)
-    tally.wait(6)
+    alone = cluster.replicas[2]
+    cluster.cut_off([alone])
+    cluster.add(cluster.program(alone), timeout_s=4, degrade=True)
+    cluster.wait(6)
     replica = alone.node.cluster.replica
     for target in sorted(replica.hints.pending):
         for key, _, digest in pack(replica, replica.hints.keys(target, b"", 10)).items:
             replica.hints.end(target, key, digest)
-    tally.unite([alone], tally.fallbacks)
-    tally.wait(2)
-    tally.expect(tally.seal(tally.fallbacks[0]), "there is a horizon")
+    cluster.unite([alone], cluster.fallbacks)
+    cluster.wait(2)
+    cluster.expect(cluster.seal(cluster.fallbacks[0]), "there is a horizon")
 
 
-def copy_during_a_seal(tally: Tally) -> None:
+def copy_during_a_seal(cluster: CounterCluster) -> None:
     """A mirror copies the base before a seal, and the lanes after it. Later the lanes are deleted."""
-    tally.use(MANUAL._replace(delay_ms=10_000))
-    tally.add()
-    began_ns, copied = tally.world.now + 1, tally.read()
-    tally.expect(tally.seal(), "there is a horizon")
-    copied.lanes = _stored(tally).lanes
-    tally.counted.check(copied, began_ns)
-    tally.wait(10)
-    tally.seal()
-    tally.expect(not _stored(tally).lanes, "only the base is left")
+    cluster.use(MANUAL._replace(delay_ms=10_000))
+    cluster.add()
+    began_ns, copied = cluster.world.now + 1, cluster.read()
+    cluster.expect(cluster.seal(), "there is a horizon")
+    copied.lanes = _stored(cluster).lanes
+    cluster.counted.check(copied, began_ns)
+    cluster.wait(10)
+    cluster.seal()
+    cluster.expect(not _stored(cluster).lanes, "only the base is left")
 
 
-def _stored(tally: Tally) -> View:
-    program = tally.program()
-    view: View = program.call(lambda call: scan(call, tally.window, {}, 0))
-    tally.expect(view.reach == NEVER, "the range is complete")
+def _stored(cluster: CounterCluster) -> View:
+    program = cluster.program()
+    view: View = program.call(lambda call: scan(call, cluster.window, {}, 0))
+    cluster.expect(view.reach == NEVER, "the range is complete")
     return view
 
 
 # ---- summaries
 
 
-def summary_on_the_small_side(tally: Tally) -> None:
+def summary_on_the_small_side(cluster: CounterCluster) -> None:
     """One replica and a fallback must not summarise: that would hide an increment which the other two have."""
-    small = [tally.replicas[0], tally.fallbacks[0]]
-    tally.cut_off(small)
-    tally.add(tally.program(*tally.besides(*small)), timeout_s=4)
-    tally.wait(2)
-    tally.summarise(*small)
-    tally.unite()
-    tally.settle()
-    tally.read(r=3)
+    small = [cluster.replicas[0], cluster.fallbacks[0]]
+    cluster.cut_off(small)
+    cluster.add(cluster.program(*cluster.besides(*small)), timeout_s=4)
+    cluster.wait(2)
+    cluster.summarise(*small)
+    cluster.unite()
+    cluster.settle()
+    cluster.read(r=3)
 
 
-def summary_from_the_future(tally: Tally) -> None:
+def summary_from_the_future(cluster: CounterCluster) -> None:
     """A node whose clock has leapt makes a client summarise an hour ahead. Later increments show at once."""
-    tally.add()
-    tally.summarise(ahead_ms=HOUR_MS)
-    tally.add()
-    tally.read()
+    cluster.add()
+    cluster.summarise(ahead_ms=HOUR_MS)
+    cluster.add()
+    cluster.kill(cluster.fallbacks[0])  # or the reader would seal the counter, which ends the summary
+    cluster.wait(ENDED_S)
+    cluster.read()
+    cluster.heal()
 
 
 # ---- eras
 
 
-def counter_across_a_clock_reset(tally: Tally) -> None:
+def counter_across_a_clock_reset(cluster: CounterCluster) -> None:
     """A counter is sealed while all clocks are an hour ahead, and then ``reset-clock`` sets the cluster's time back.
 
     A reader and a writer keep running throughout, and the writer has missed the step.
     """
-    tally.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
-    writer, reader = tally.program(), tally.program()
-    tally.add(writer)
-    tally.step_clocks(HOUR_MS)
-    tally.add()
-    tally.expect(tally.seal(), "there is a horizon")
-    tally.read(reader)
-    for host in tally.hosts:
+    cluster.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
+    writer, reader = cluster.program(), cluster.program()
+    cluster.add(writer)
+    cluster.step_clocks(HOUR_MS)
+    cluster.add()
+    cluster.expect(cluster.seal(), "there is a horizon")
+    cluster.read(reader)
+    for host in cluster.hosts:
         host.set_clock(0)
         reset_clock(host)
-    tally.restart(*tally.hosts)
-    tally.wait(2)
-    tally.add(w=3)
-    tally.read(reader, is_final=True)
-    writer.finish(writer.add(tally.counted))
-    tally.add(writer)
-    tally.grow()
-    tally.step_clocks(120_000)
-    tally.expect(tally.seal(), "there is a horizon in the new era")
-    tally.add(tally.program(tally.hosts[-1]), timeout_s=10)
-    tally.expect(len(tally.read(reader).unfolded()) == 2, "only the newest lane, and that from the future, are open")
+    cluster.restart(*cluster.hosts)
+    cluster.wait(2)
+    cluster.add(w=3)
+    cluster.read(reader, is_final=True)
+    writer.finish(writer.add(cluster.counted))
+    cluster.add(writer)
+    cluster.grow()
+    cluster.step_clocks(120_000)
+    cluster.expect(cluster.seal(), "there is a horizon in the new era")
+    cluster.add(cluster.program(cluster.hosts[-1]), timeout_s=10)
+    cluster.expect(
+        len(cluster.read(reader).unfolded()) == 2, "only the newest lane, and that from the future, are open"
+    )

@@ -10,7 +10,7 @@ from random import Random
 
 from dynafast.client.calls import Call
 from dynafast.client.counters import calls, folding
-from dynafast.client.counters.layout import Series, Tuning, Window
+from dynafast.client.counters.layout import CounterWindow, Series, Tuning
 from dynafast.client.counters.requests import CounterSteps, Options, View, prepare
 from dynafast.errors import DynafastError, WriteUncertainError
 from dynafast.sim.checks.counters import CounterHistory
@@ -92,7 +92,7 @@ class Counting(Program):
         for start in sorted({one.window for one in history.increments if one.window is not None} or {0}):
             yield from self._check_window(history, series.window_at(start))
 
-    def _check_window(self, history: CounterHistory, window: Window) -> Script[None]:
+    def _check_window(self, history: CounterHistory, window: CounterWindow) -> Script[None]:
         """Read a window before and after each seal. It must be exact once no summary is left."""
         has_work = history.series.folds
         for _ in range(FOLDS_MAX):
