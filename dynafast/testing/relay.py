@@ -41,7 +41,8 @@ class Relay:
 
     async def _obey(self, command: dict[str, Any]) -> int:
         if "route" in command:
-            return await self._listen(partial(self._connect, *command["route"], b""))
+            place, host, port = command["route"]
+            return await self._listen(partial(self._connect, place, host, port, b""))
         self._places, self._sides = command["places"], command["sides"]
         self._regions, self._delay_s = command["regions"], command["delay_s"]
         self._changed.set()

@@ -6,6 +6,7 @@ from dynafast.client.calls import Call
 from dynafast.client.counters import calls
 from dynafast.client.counters.arguments import checked_amount
 from dynafast.client.counters.layout import Series
+from dynafast.client.counters.requests import CounterSteps, View
 from dynafast.client.paging import AsyncRuns
 from dynafast.errors import BadRequestError
 
@@ -38,7 +39,7 @@ class AsyncCounter:
         """
         amount = checked_amount("amount", amount)
 
-        def begin(call: Call) -> calls.CounterSteps[object]:
+        def begin(call: Call) -> CounterSteps[object]:
             call._limit(timeout)
             return calls.add(call, self._series, amount, call._write_options(w, pw, dw, sloppy, degrade=degrade))
 
@@ -62,7 +63,7 @@ class AsyncCounter:
         if previous and not self._series.length_ms:
             raise BadRequestError("only a counter with a window has a previous value: pass window to counter()")
 
-        def begin(call: Call) -> calls.CounterSteps[calls.View]:
+        def begin(call: Call) -> CounterSteps[View]:
             call._limit(timeout)
             return calls.read(call, self._series, call._read_options(r, pr, sloppy, degrade), previous=previous)
 
@@ -76,7 +77,7 @@ class AsyncCounter:
         """
         to = checked_amount("to", to)
 
-        def begin(call: Call) -> calls.CounterSteps[object]:
+        def begin(call: Call) -> CounterSteps[object]:
             call._limit(timeout)
             return calls.reset(call, self._series, to)
 

@@ -67,7 +67,7 @@ class CounterHistory:
     def acknowledge(self, call: CounterCall, written: PutResult, window: CounterWindow | None = None) -> None:
         """Note a success. A summary may hide it for a while if the node's time lagged by more than the margin."""
         sim, receipt = self._sim, written.receipt
-        call.outcome, call.ended_ns, call.window = "acknowledged", sim.world.now, window and window.start
+        call.outcome, call.ended_ns, call.window = "acknowledged", sim.world.now, window.start if window else None
         is_timely = to_ms(sim.clocks.latest_time() - written._told()) < self.series.tuning.margin_ms
         is_quorum = excuses.is_strict(sim, Op.PUT, [*receipt[:5], 0]) and not receipt.degraded
         call.is_strict = is_timely and is_quorum

@@ -224,9 +224,12 @@ def reset_during_a_read(cluster: CounterCluster) -> None:
     cluster.add(writer)
     for _ in range(4):
         cluster.add()
-    cluster.read_around(
-        cluster.program(), 5, lambda: (cluster.add(writer), writer.finish(writer.reset(cluster.counted)))
-    )
+
+    def add_and_reset() -> None:
+        cluster.add(writer)
+        writer.finish(writer.reset(cluster.counted))
+
+    cluster.read_around(cluster.program(), 5, add_and_reset)
 
 
 def concurrent_resets(cluster: CounterCluster) -> None:

@@ -167,7 +167,7 @@ class CounterUsers:
             yield from program.reset(history)
         else:
             with suppress(DynafastError):
-                yield from program.read(history, **options)
+                yield from program.read(history, is_final=False, **options)
 
     def check(self) -> None:
         """Read all counters from the converged cluster, before and after a seal."""
