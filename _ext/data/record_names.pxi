@@ -5,12 +5,12 @@
 # (name, 1). By these names, a record can tell that a write was replaced, whatever dot the write got.
 
 from dynafast._ext.codec cimport load_be, store_be
-from dynafast._ext.xxh3 cimport hash_raw
+from dynafast._ext.xxh3 cimport hash_id
 
 
 cdef uint64_t write_name(const uint8_t *id) noexcept:
     """Return the name of a write: the hash that stands for its id in records and contexts."""
-    return hash_raw(id, ID_SIZE, 0)
+    return hash_id(id)
 
 
 def name_of(bytes write_id not None):

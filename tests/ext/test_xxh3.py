@@ -8,7 +8,7 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.xxh3 import xxh3_64
 
 TOP = 2**64 - 1
-LENGTHS = [*range(300), 511, 512, 513, 1023, 1024, 1025, 4096, 100_000]
+LENGTHS = [*range(2100), 4096, 100_000]
 
 
 @pytest.mark.parametrize("seed", [0, 1, 0xFFFFFFFF, 1 << 32, TOP, 0x9E3779B97F4A7C15])
@@ -22,7 +22,7 @@ def test_each_length_with_each_kind_of_seed_equals_the_library(seed: int) -> Non
 def test_random_input_with_random_seeds_equals_the_library() -> None:
     rng = random.Random(5)
     for _ in range(20_000):
-        data, seed = rng.randbytes(rng.randint(0, 260)), rng.getrandbits(64)
+        data, seed = rng.randbytes(rng.randint(0, rng.choice([260, 2100]))), rng.getrandbits(64)
         assert xxh3_64(data, seed) == xxh3_64_intdigest(data, seed), (data.hex(), seed)
 
 
