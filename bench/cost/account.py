@@ -6,6 +6,8 @@ since some counters slow the nodes down: /proc gives the figures of the first ru
 
 Thread wake-ups are those of all threads but the event loop: for a hand-over of work, for the GIL, or after disk I/O.
 Python calls are those of the event loop. Requests share the work of a turn, so a busy machine changes the counts too.
+
+With valgrind, a second table has the counts of ``python -m bench instructions``, also for Redis commands.
 """
 
 import argparse
@@ -19,8 +21,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from bench import load
+from bench.cost import instructions
 from bench.cost.counted import python_calls
 from bench.machine import cpu_s, io_bytes, settle
 from bench.output import progress, save, table
@@ -149,9 +153,16 @@ def measure(python: str, *, memory_mib: int, records: int, requests: int, traced
     return found
 
 
-def tables(found: Mapping[str, Account]) -> str:
-    """Return a table with a column for each load."""
-    return table(["per request", *found], [[name, *(account[name] for account in found.values())] for name in ROWS])
+def exact_costs(python: str) -> instructions.Costs:
+    """Return what callgrind counts for a put and a get on three nodes, and for a SET and a GET on one."""
+    with TemporaryDirectory() as profiles:
+        return instructions.native_costs(python, 3, Path(profiles)) | instructions.redis_costs(python, Path(profiles))
+
+
+def tables(found: Mapping[str, Account], costs: instructions.Costs | None = None) -> str:
+    """Return a table with a column for each load, and one with the exact *costs* if there are any."""
+    loads = table(["per request", *found], [[name, *(account[name] for account in found.values())] for name in ROWS])
+    return f"{loads}\n\n{instructions.cost_table(costs)}" if costs else loads
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -160,7 +171,7 @@ def run(arguments: Sequence[str]) -> int:
     parser.add_argument("--memory", type=int, default=32, metavar="MIB", help="of a node; default 32")
     parser.add_argument("--records", type=int, help="of the larger store; default 3,000 for each MiB of memory")
     parser.add_argument("--requests", type=int, help="of each run; default 20,000")
-    parser.add_argument("--quick", action="store_true", help="30,000 records and 1,000 requests")
+    parser.add_argument("--quick", action="store_true", help="30,000 records, 1,000 requests and no valgrind")
     parser.add_argument("--python", default=sys.executable, help="interpreter of the nodes, to count another version")
     parser.add_argument("--json", type=Path, metavar="FILE")
     options = parser.parse_args(arguments)
@@ -168,15 +179,26 @@ def run(arguments: Sequence[str]) -> int:
     requests = options.requests or (1000 if options.quick else 20_000)
     if problem := perf_problem():
         print(f"system calls and fsyncs are not counted: {problem}", file=sys.stderr)
+    if (no_valgrind := instructions.valgrind_problem()) and not options.quick:
+        print(f"instructions, allocations and lookups are not counted: {no_valgrind}", file=sys.stderr)
     try:
+        costs = {} if no_valgrind or options.quick else exact_costs(options.python)
         found = measure(
             options.python, memory_mib=options.memory, records=records, requests=requests, traced=not problem
         )
     except DynafastError as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
-    print(tables(found))
+    text = tables(found, costs)
+    print(text)
     save(
-        options.json, "account", arguments, memory_mib=options.memory, records=records, found=found, text=tables(found)
+        options.json,
+        "account",
+        arguments,
+        memory_mib=options.memory,
+        records=records,
+        found=found,
+        costs=costs,
+        text=text,
     )
     return 0
