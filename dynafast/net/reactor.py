@@ -37,6 +37,7 @@ class ReactorSockets:
         self._closures = node.runner.component(Closures)
         self.notice: Callable[[], None] = lambda: None
         self.tick_if_due: Callable[[], int] = lambda: 0
+        self.rely_on_polling: Callable[..., None] = lambda **_: None
         self._reactor = Reactor(
             node.coordinator,
             most=for_connections(),
@@ -84,7 +85,8 @@ class ReactorSockets:
             while True:
                 is_quiet = self._reactor.turn(self.tick_if_due(), patience_ms)
                 self.notice()
-                self.tick_if_due()  # before trio sees that its timer is due
+                self.tick_if_due()
+                self.rely_on_polling(wanted=not is_quiet)
                 if is_quiet:
                     since = time.monotonic()
                     await trio.lowlevel.wait_readable(self._reactor.fd)

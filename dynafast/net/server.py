@@ -218,6 +218,7 @@ class _Server:
         self._ticks = Ticks(self._sleep, self._tick)
         self._sockets.notice = self._ticks.notice
         self._sockets.tick_if_due = self._ticks.tick_if_due
+        self._sockets.rely_on_polling = self._ticks.rely_on_polling
         try:
             await self._serve(start, address)
         finally:

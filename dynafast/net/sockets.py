@@ -31,10 +31,12 @@ class Sockets(Protocol):
     Attributes:
         notice: called after the core has handled some events.
         tick_if_due: may be called between events. It returns the nanoseconds until the next tick.
+        rely_on_polling: may be called with *wanted*, to say whether `tick_if_due` will be called in time for each tick.
     """
 
     notice: Callable[[], None]
     tick_if_due: Callable[[], int]
+    rely_on_polling: Callable[..., None]
 
     def listen(self, listener: socket.socket, make: Make) -> None:
         """Accept connections on *listener* once `run` has begun. For each, *make* returns the core's connection."""

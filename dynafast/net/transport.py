@@ -50,6 +50,7 @@ class StreamSockets:
         self._nursery: trio.Nursery
         self.notice: Callable[[], None] = lambda: None
         self.tick_if_due: Callable[[], int] = lambda: 0
+        self.rely_on_polling: Callable[..., None] = lambda **_: None
 
     def listen(self, listener: socket.socket, make: Make) -> None:
         """See `Sockets`."""

@@ -56,3 +56,15 @@ async def test_the_sockets_run_each_tick_once_and_only_between_the_first_and_the
             ticks.wake()
             await trio.testing.wait_all_tasks_blocked()
     assert len(times) == 3
+
+
+async def test_the_timer_is_off_only_while_the_sockets_poll(autojump_clock):
+    ticks, times = ticking(3)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ticks.run)
+        await trio.sleep(0.1)
+        ticks.rely_on_polling(wanted=True)
+        await trio.sleep(0.9)
+        ticks.tick_if_due()
+        ticks.rely_on_polling(wanted=False)
+    assert times == pytest.approx([0, 1, 1 + IDLE_NS / 1e9])
