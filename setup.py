@@ -59,9 +59,11 @@ LEVELS = {
     "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
     "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "shared", "values"}  # loops over bytes
     | {"seat_rows"}  # loops over all seats of a node, for each handover
-    | {"homes", "put", "replication", "routing"}  # the coordinator's side of a write
+    | {"dots", "homes", "messages", "put", "relay", "replication", "routing", "write"}  # the coordinator of a write
+    | {"journal", "pieces", "replica", "staging", "submit", "trees"}  # the store's side
+    | {"atomic", "register"}  # of a Redis command
     | {"counting", "get", "records", "table"}  # and of a read
-    | {"coordinator", "reactor", "view"},  # every request passes through these
+    | {"clock", "coordinator", "keys", "pools", "reactor", "view"},  # every request passes through these
     "-Og": {"bugs", "hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
@@ -94,8 +96,10 @@ WITHOUT_NONECHECK = {
     "clock",
     "data.cache",
     "data.record",
+    "request.dots",
     "request.get",
     "request.messages",
+    "request.put",
     "request.quorum",
     "request.replication",
     "request.responder",
@@ -122,7 +126,10 @@ def compile_args(source: Path) -> list[str]:
     level = next((level for level, names in LEVELS.items() if source.stem in names), "-O1")
     if source.parts[0] == "bench" or source.parent.name == "load":  # the load generator must not limit a benchmark
         level = "-O2"
-    return [level, "-g0", "-fvisibility=hidden", *(LINUX_FLAGS if sys.platform == "linux" else [])]
+    flags = [level, "-g0", "-fvisibility=hidden", *(LINUX_FLAGS if sys.platform == "linux" else [])]
+    if source.stem == "record":  # gcc would call the CBOR readers, which doubles the instructions of decoding
+        flags.append("-DCYTHON_INLINE=inline __attribute__((always_inline))")
+    return flags
 
 
 def inputs_of(extension: Extension) -> list[Path]:

@@ -54,7 +54,14 @@ def try_unseal(bytes key not None, bytes stored not None):
     return _value_or_error(key, stored)
 
 
-def unseal(bytes key not None, bytes stored not None):
+def unseal_all(keys not None, list found not None):
+    """Do as `unseal` for what a store has *found* under *keys*. None stays None, and an error becomes the result."""
+    return [
+        None if stored is None else _value_or_error(<bytes?>key, <bytes?>stored) for key, stored in zip(keys, found)
+    ]
+
+
+cpdef bytes unseal(bytes key, bytes stored):
     """Return the value that `seal` put into *stored*.
 
     Raises:

@@ -73,16 +73,20 @@ cpdef Py_ssize_t item_start(bytes key, Py_ssize_t offset=0) except -1:
     return offset + name if name else 0
 
 
+cdef uint64_t position_at(const uint8_t *key, Py_ssize_t size) except? 0:
+    cdef Py_ssize_t first, name
+    if size and key[0] == MARK:
+        first = _skip(key, size, _ATOMIC)
+        name = name_offset(key + first, size - first)
+        if name:
+            return hash_raw(key + first, name, 0)
+    return hash_raw(key, size, 0)
+
+
 cpdef uint64_t position_of(bytes key) except? 0:
     """Return the position of a key on the ring. The key of an atomic value must have `ATOMIC_PREFIX`."""
-    cdef Py_ssize_t size = len(key), first, name
-    cdef const uint8_t *data = <const uint8_t *>PyBytes_AS_STRING(key)
-    if data[0] == MARK:
-        first = _skip(data, size, _ATOMIC)
-        name = name_offset(data + first, size - first)
-        if name:
-            return hash_raw(data + first, name, 0)
-    return hash_raw(data, size, 0)
+    cdef Py_ssize_t size = len(key)
+    return position_at(<const uint8_t *>PyBytes_AS_STRING(key), size)
 
 
 def items_prefix(bytes prefix not None):

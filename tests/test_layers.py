@@ -46,7 +46,7 @@ REPLICA = [
 ]
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
-    "": ["probes", "bugs", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states"],
+    "": ["probes", "bugs", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states", "pools", "staging"],
     "client": [
         "arguments",
         "messages",

@@ -74,6 +74,7 @@ cdef tuple _REFUSALS = ("conflict", "fenced", "not-a-number")
 
 
 @cython.no_gc                       # it refers to a state and a result only: the garbage collector need not visit it
+@cython.freelist(256)
 cdef class ChangeOutcome:
     """What came of a change: the state after it, its result, and the error code if it was not done.
 
@@ -90,6 +91,7 @@ cdef ChangeOutcome _outcome(Register register, object result, str code):
     return outcome
 
 
+@cython.freelist(256)
 cdef class Register:
     """The state of an atomic key. It is immutable: a change makes a new one.
 
@@ -254,9 +256,9 @@ cdef class Register:
             value, collection, end = changed
             after = _noted(held.with_value(value, ms_to_time(end), stamp), change, mark)
             after.collection = collection
-        if change.replies is None:
-            change.replies = {}
-        change.replies[max(stamp, after.version), mark] = replies
+        if not change.is_last_try:
+            change.replies = change.replies or {}
+            change.replies[max(stamp, after.version), mark] = replies
         return _outcome(after, replies, None)
 
     cdef ChangeOutcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):

@@ -6,6 +6,7 @@ from dynafast._ext.codec cimport Cursor
 
 
 cdef struct Item:                   # in a segment; the key and the stored bytes follow
+    uint64_t digest                 # of the record; 0: not known
     uint32_t span                   # bytes up to the next item, a multiple of 8
     uint32_t size                   # of the stored bytes
     uint32_t epoch                  # of the record's partition when the record was kept
@@ -85,8 +86,9 @@ cdef class HotRecords:
     cdef uint32_t *ghosts           # fingerprints of keys that the small queue dropped lately; owned
     cdef uint64_t ghost_mask
     cdef dict guests                # key -> Guest
-    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored) except -1
-    cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch) except -1
+    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored, uint64_t *digest=*) except -1
+    cdef bint has(self, bytes key, uint32_t epoch, uint64_t digest) except -1
+    cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch, uint64_t digest) except -1
     cdef int forget(self, bytes key) except -1
     cdef int expect(self, bytes key, uint32_t epoch) except -1
     cdef bint expects(self, bytes key, uint32_t epoch) except -1

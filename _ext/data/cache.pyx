@@ -77,6 +77,7 @@ include "cache_digests.pxi"
 
 @cython.final
 @cython.no_gc
+@cython.freelist(64)
 cdef class Guest:
     cdef uint32_t epoch
     cdef bytes stored               # None until the read ends; empty if the store has no record
@@ -132,10 +133,11 @@ cdef class HotRecords:
             count += self.shards[i].count
         return count
 
-    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored) except -1:
+    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored, uint64_t *digest=NULL) except -1:
         """Point *stored* at the bytes of a key and count the use; return False if there are none of this *epoch*.
 
         The bytes are valid until the cache is changed. They are empty for a guest that the store does not have.
+        *digest* is set too, except for a guest.
         """
         cdef Py_ssize_t key_size = len(key)
         cdef Cell *cell = self._cell(leading_position(key), _chars(key), key_size)
@@ -146,6 +148,8 @@ cdef class HotRecords:
             item.uses += item.uses < USES_MAX
             stored.at = _key_of(item) + item.key_size
             stored.end = stored.at + item.size
+            if digest != NULL:
+                digest[0] = item.digest
             return True
         guest = self.guests.get(key) if self.guests else None
         if guest is None or guest.stored is None or guest.epoch != epoch:
@@ -155,7 +159,17 @@ cdef class HotRecords:
         stored.end = stored.at + PyBytes_GET_SIZE(guest.stored)
         return True
 
-    cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch) except -1:
+    cdef bint has(self, bytes key, uint32_t epoch, uint64_t digest) except -1:
+        """Whether a key has a record of this *epoch* with *digest*. If so, that counts as a use."""
+        cdef Cell *cell = self._cell(leading_position(key), _chars(key), len(key))
+        cdef Item *item = NULL if cell == NULL else cell.item
+        if item == NULL or item.epoch != epoch or item.digest != digest:
+            return False
+        self.hits += 1
+        item.uses += item.uses < USES_MAX
+        return True
+
+    cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch, uint64_t digest) except -1:
         """Keep a copy of *stored*, which must not lie in the cache. It replaces what the key has, and ends a guest."""
         cdef Py_ssize_t key_size = len(key)
         cdef Py_ssize_t needed = <Py_ssize_t>sizeof(Item) + key_size + size
@@ -193,6 +207,7 @@ cdef class HotRecords:
             memcpy(_key_of(item), _chars(key), key_size)
         item.size = <uint32_t>size
         item.epoch = epoch
+        item.digest = digest
         item.uses = <uint8_t>uses
         memcpy(_key_of(item) + key_size, stored, size)
         self._shrink()
@@ -230,8 +245,9 @@ cdef class HotRecords:
 
     cdef int arrive(self, bytes key, bytes stored, uint32_t epoch) except -1:
         """Keep the result of a background read for the requests that wait for it. A write or `depart` drops it."""
-        self.expect(key, epoch)
-        (<Guest>self.guests[key]).stored = stored
+        cdef Guest guest = Guest.__new__(Guest)
+        guest.epoch, guest.stored = epoch, stored
+        self.guests[key] = guest
         return 0
 
     cdef int depart(self, bytes key) except -1:
@@ -382,7 +398,7 @@ cdef class HotRecords:
 
     def put(self, bytes key not None, bytes stored not None):
         """Keep the bytes of a key."""
-        self.keep(_checked(key), _chars(stored), PyBytes_GET_SIZE(stored), 0)
+        self.keep(_checked(key), _chars(stored), PyBytes_GET_SIZE(stored), 0, 0)
 
     def drop(self, bytes key not None):
         """Drop a key, if it is there."""

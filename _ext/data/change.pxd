@@ -37,6 +37,7 @@ cdef class Change:
     cdef uint64_t timeout_ms        # how long the client waits; 0: as long as usual
     # The next fields do not travel. They are what a change keeps when it starts again at `RequestTable.begin_change`.
     cdef int64_t deadline_ns
+    cdef bint is_last_try           # no further try can follow this one, so `replies` need not be kept
     cdef bint stays                 # no other node has taken it, so this one leads the agreement
     cdef void note_copy(self, Sender sender) noexcept
     cdef void retract_copy(self) noexcept

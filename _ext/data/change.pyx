@@ -45,6 +45,7 @@ __all__ = ["Change"]
 
 
 @cython.no_gc                       # nothing that it refers to can refer to it
+@cython.freelist(256)
 cdef class Change:
     """What a client wants of an atomic key.
 

@@ -94,7 +94,7 @@ cdef list _shown(Record record):
 
 def recalls(Replica replica not None, bytes object_key not None, uint64_t digest):
     """Whether the digest cache knows that a key's record has *digest*, which saves reading it."""
-    return replica.keeps_digests() and replica.recall(object_key, digest, False) is not None
+    return replica.recalls(object_key, digest, False)
 
 
 def read_entry(bytes entry not None, tuple prefixes not None, dict tags not None):

@@ -47,7 +47,8 @@ cdef int commit_from_reserve(Replica replica, bint can_wait) except -1:
     store = replica.disk
     try:
         if store.full and keys:
-            writes = [(Family.OBJECTS, key, replica.staged.pop(key)[SEAL_BYTES:]) for key in keys]
+            writes = [(Family.OBJECTS, key, sealed[SEAL_BYTES:]) for key, sealed in replica.staged.items()]
+            replica.staged.clear()
             store.write(Batch(writes, frees_space=True, can_wait=can_wait))
         else:
             store.commit()

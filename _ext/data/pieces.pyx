@@ -68,7 +68,9 @@ cdef class Pieces:
     cdef LargeLeaf find(self, Py_ssize_t number):
         """Return the pieces of a leaf; None if it has none."""
         cdef dict leaves = self.leaves[number // LEAVES]
-        return None if leaves is None else leaves.get(number)
+        if leaves is None:
+            return None
+        return leaves.get(number)
 
     cdef LargeLeaf create(self, Py_ssize_t number):
         """Give a leaf pieces, unless it has some. Their total is 0 until `reset` is called."""

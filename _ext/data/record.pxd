@@ -75,10 +75,6 @@ cdef class Record:
     cdef Entry[ENTRIES_USUAL] usual_entries
     cdef Version[DOTS_USUAL] usual_dots
     cdef uint64_t hashed            # 0: not computed yet
-    cdef bytes sealed               # the context as clients get it, bound to `sealed_key`; None: not made yet
-    cdef bytes sealed_key
-    cdef uint64_t leaf              # what the record adds to its leaf of a Merkle tree under the object key `leaf_key`
-    cdef bytes leaf_key
     cdef bytes named                # in a client's context: names of the writes that the client was shown, 8 bytes each
     cdef Rank seen_floor            # in a client's context: the highest floor of the versions that it covers
     cdef uint64_t seen_top          # likewise, a stamp that none of their ranks exceeds
@@ -160,6 +156,7 @@ cdef int borrow_stored(Record record, bytes owner, Py_ssize_t size, Local *local
 
 # record_context.pxi
 cdef uint64_t context_seal(bytes cluster) except? 0
+cdef int put_sealed_context(Buffer out, Record record, bytes key, uint64_t seal, uint64_t now) except -1
 cdef bytes close_context(Record record, bytes key, uint64_t seal, uint64_t now)
 cdef uint64_t shown_name(Record seen) noexcept
 cdef Record read_context(bytes sealed, bytes key, uint64_t seal)

@@ -1,7 +1,5 @@
 # Part of record.pyx: a record in CBOR, as nodes send and store it (docs/internals/peer-protocol.md, "Records").
 
-from libc.string cimport memset
-
 from dynafast._ext.codec cimport (
     ARRAY,
     BYTES,
@@ -138,11 +136,13 @@ cdef inline bint _read_wide(Cursor *c, uint64_t *value) noexcept:
     return True
 
 
-cdef bint _read_version(Cursor *c, Version *to) noexcept:
+cdef inline bint _read_version(Cursor *c, Version *to) noexcept:
     """Read one version, whose value points into the input. False if it is not in the usual encoding."""
     cdef uint64_t length
     cdef const uint8_t *id
     cdef Py_ssize_t size
+    to.expiry = to.rank = to.floor = to.floor_name = to.touched = 0
+    to.ranked_once = to.replaced_count = 0
     if not read_expect(c, ARRAY, &length) or not 5 <= length <= 11:
         return False
     if not (_read_wide(c, &to.actor) and read_uint(c, &to.counter) and _read_wide(c, &to.time)):
@@ -181,7 +181,7 @@ cdef inline bint _read_marks(Cursor *c, Version *to, uint64_t length) noexcept:
     return read_uint(c, &to.floor) and read_uint(c, &to.touched) and (length == 10 or read_uint(c, &to.floor_name))
 
 
-cdef bint _read_names(Cursor *c, Version *to) noexcept:
+cdef inline bint _read_names(Cursor *c, Version *to) noexcept:
     cdef const uint8_t *names
     cdef Py_ssize_t size
     cdef int i
@@ -193,10 +193,12 @@ cdef bint _read_names(Cursor *c, Version *to) noexcept:
     return True
 
 
-cdef bint _read_into(Record record, Cursor *c, bytes owner) except -1:
+cdef bint _read_into(Record record, Cursor *source, bytes owner) except -1:
     """Fill a new record from the usual encoding (definite lengths); False if the input has another one."""
     cdef uint64_t n, i, length, last = UINT64_MAX
-    cdef Version version
+    cdef Cursor cursor = source[0]          # a copy can stay in registers
+    cdef Cursor *c = &cursor
+    cdef Version *version
     cdef Entry *entry
     if not read_expect(c, ARRAY, &length):
         return False
@@ -219,10 +221,12 @@ cdef bint _read_into(Record record, Cursor *c, bytes owner) except -1:
         return False
     record.allocate_dots(<Py_ssize_t>n)
     for i in range(n):
-        memset(&version, 0, sizeof(Version))
-        if not _read_version(c, &version):
+        version = &record.dots[i]
+        if not _read_version(c, version):
             return False
         version.owner = NULL if version.size < 0 else <PyObject *>owner
-        record.keep(&version)
-        record.last = max(record.last, _outranked_at(&version))     # releases up to 0.2 leave ranks out of it
+        Py_XINCREF(version.owner)
+        record.dot_count += 1
+        record.last = max(record.last, _outranked_at(version))      # releases up to 0.2 leave ranks out of it
+    source[0] = cursor
     return True

@@ -4,7 +4,7 @@ from dynafast.errors import BadContextError
 
 from libc.string cimport memmove
 
-from dynafast._ext.codec cimport load_be, store_be
+from dynafast._ext.codec cimport BYTES, HEAD_MAX, decode_item, head_at, load_be, reserve, store_be
 from dynafast._ext.xxh3 cimport hash_bytes, hash_under
 
 cdef enum:
@@ -37,13 +37,18 @@ cdef uint64_t _checksum(const uint8_t *body, Py_ssize_t size, bytes key, uint64_
 
 
 cdef bytes close_context(Record record, bytes key, uint64_t seal, uint64_t now):
-    """Return a record's context as a client gets it: the entries, and the names of the writes that the client is shown.
+    """Return the byte string that `put_sealed_context` appends."""
+    cdef Buffer out = Buffer()
+    put_sealed_context(out, record, key, seal, now)
+    return decode_item(out.data, out.size)
+
+
+cdef int put_sealed_context(Buffer out, Record record, bytes key, uint64_t seal, uint64_t now) except -1:
+    """Append a record's context as a client gets it: the entries, and the names of the writes that the client is shown.
 
     Layout: header, entries, names, checksum of all this and the key. The names of the versions' writes come first, the
     newest ahead; some names of writes that those replaced follow. Hidden versions are covered, but not named. The very
     first name is that of the newest value that has not expired by *now*: a touch with this context means that value.
-
-    A record without siblings keeps the result, since it is immutable and belongs to one cluster.
     """
     cdef Version earlier
     cdef const Version *newest[REPLACED_MAX]
@@ -53,11 +58,8 @@ cdef bytes close_context(Record record, bytes key, uint64_t seal, uint64_t now):
     cdef bint is_named = False
     cdef const Version *dot
     cdef int j, count = 0
-    cdef bytes body
     cdef uint8_t *to
     cdef uint8_t *at
-    if record.sealed is not None and record.sealed_key == key:
-        return record.sealed
     earlier.replaced_count = 0
     for i in range(record.dot_count):
         dot = &record.dots[i]
@@ -71,8 +73,8 @@ cdef bytes close_context(Record record, bytes key, uint64_t seal, uint64_t now):
     floor = floor_of(record)
     header = NAMED_HEADER_SIZE if is_named else RANKED_HEADER_SIZE if floor.stamp or touched else HEADER_SIZE
     size = header + ENTRY_SIZE * record.entry_count + NAME_SIZE * names
-    body = PyBytes_FromStringAndSize(NULL, size + SEAL_SIZE)
-    to = <uint8_t *>PyBytes_AS_STRING(body)
+    reserve(out, HEAD_MAX + size + SEAL_SIZE)
+    to = head_at(out.data + out.size, BYTES, size + SEAL_SIZE)
     to[0] = CONTEXT_FORMAT
     store_be(to + 1, <uint64_t>record.entry_count, 4)
     store_be(to + 5, <uint64_t>names, 4)
@@ -107,9 +109,8 @@ cdef bytes close_context(Record record, bytes key, uint64_t seal, uint64_t now):
     if record.dot_count > 1:
         _lead_with_shown(at - NAME_SIZE * names, names, record, now)
     store_be(at, _checksum(to, size, key, seal), SEAL_SIZE)
-    if record.dot_count <= 1:
-        record.sealed, record.sealed_key = body, key
-    return body
+    out.size = at + SEAL_SIZE - out.data
+    return 0
 
 
 cdef void _lead_with_shown(uint8_t *names, Py_ssize_t count, Record record, uint64_t now) noexcept:

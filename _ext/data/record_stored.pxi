@@ -57,7 +57,6 @@ cdef int borrow_stored(Record record, bytes owner, Py_ssize_t size, Local *local
     record.entries, record.dots = NULL, NULL
     record.entry_count = record.dot_count = 0
     record.hashed = 0
-    record.sealed = record.leaf_key = None
     return _read_stored(record, Cursor(start, start + size), owner, local)
 
 

@@ -5,6 +5,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from dynafast._ext.codec cimport Buffer, Cursor
 from dynafast._ext.data.cache cimport HotRecords
 from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.staging cimport StagedWrites
 
 
 cdef enum:
@@ -25,7 +26,7 @@ cdef bint is_lasting(Record record) noexcept
 
 cdef class Records:
     cdef object disk
-    cdef dict staged                # of the store: object key -> sealed record, to be written by the next `commit`
+    cdef StagedWrites staged        # of the store
     cdef Buffer scratch
     cdef readonly HotRecords hot    # cached records of the store; out of date if the partition's epoch has changed
     cdef Record lent                # what `peek` returns to those who borrow
@@ -47,7 +48,8 @@ cdef class Records:
     cdef Record peek(self, bytes object_key, Local *local, bint borrow)
     cdef Record cached(self, bytes object_key, Py_ssize_t partition, Local *local, bint borrow)
     cdef bint keeps_digests(self) noexcept
-    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace)
+    cdef bint recalls(self, bytes object_key, uint64_t digest, bint to_replace) except -1
+    cdef bint is_known_as(self, bytes object_key, uint64_t digest) except -1
     cdef int remember(
         self, bytes object_key, Record record, const Local *local, bytes stored, Py_ssize_t skip
     ) except -1

@@ -154,7 +154,8 @@ cdef class Records:
         """Do as `peek`, but return None if the cache does not have the key."""
         cdef Cursor stored
         cdef Record record = self.lent
-        if not self.hot.find(object_key, self.clear_counts[partition], &stored):
+        cdef uint64_t digest = 0
+        if not self.hot.find(object_key, self.clear_counts[partition], &stored, &digest):
             return None
         if stored.at != stored.end:
             if borrow and stored.end - stored.at < LENT_MAX:
@@ -162,6 +163,7 @@ cdef class Records:
                 borrow_stored(record, self.lent_bytes, stored.end - stored.at, local)
             else:
                 record = load_stored(PyBytes_FromStringAndSize(<const char *>stored.at, stored.end - stored.at), local)
+            record.hashed = digest
             if local.hint_count or self.mode_at(partition) != NONE:
                 return record
         memset(local, 0, sizeof(Local))
@@ -171,23 +173,23 @@ cdef class Records:
         """Whether the digest cache is worth its cost: other nodes ask, and the records do not fit into memory."""
         return self.hot.overflowed and self.shared and self.hot.digests.table_count
 
-    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace):
-        """Return a stand-in for the record of a key if the digest cache knows that it has *digest*; else None.
+    cdef bint recalls(self, bytes object_key, uint64_t digest, bint to_replace) except -1:
+        """Whether the digest cache knows that the record of a key has *digest*.
 
-        The stand-in has that digest and no versions, and every other record descends from it. *to_replace*: it must
-        also do as the record that a write replaces, with an empty private part.
+        *to_replace*: a write that descends from the record must also need nothing else of it.
         """
-        cdef Record stand_in
+        if not self.keeps_digests():
+            return False
         if self.corrupt_partitions and self.partition_of(object_key) in self.corrupt_partitions:
-            return None
-        if not self.hot.digests.has(object_key, digest, replaceable=to_replace):
-            return None
-        stand_in = Record.__new__(Record)
-        stand_in.allocate_entries(1)
-        stand_in.entries[0].actor = stand_in.entries[0].counter = stand_in.entries[0].time = 0
-        stand_in.entry_count = 1
-        stand_in.hashed = digest
-        return stand_in
+            return False
+        return self.hot.digests.has(object_key, digest, replaceable=to_replace)
+
+    cdef bint is_known_as(self, bytes object_key, uint64_t digest) except -1:
+        """Whether either cache knows that a key has a record with *digest*. That spares reading and decoding it."""
+        cdef Py_ssize_t partition = self.partition_of(object_key)
+        if self.recalls(object_key, digest, to_replace=False):
+            return True
+        return self.mode_at(partition) != NONE and self.hot.has(object_key, self.clear_counts[partition], digest)
 
     cdef int remember(
         self, bytes object_key, Record record, const Local *local, bytes stored, Py_ssize_t skip
@@ -196,7 +198,7 @@ cdef class Records:
         cdef Py_ssize_t partition = self.partition_of(object_key)
         self.hot.keep(
             object_key, <const uint8_t *>PyBytes_AS_STRING(stored) + skip, PyBytes_GET_SIZE(stored) - skip,
-            self.clear_counts[partition],
+            self.clear_counts[partition], record.hash(),
         )
         if self.keeps_digests() and self.mode_at(partition) != NONE:
             self.hot.digests.note(object_key, record.hash(), _digest_tells_all(record, local, self.boot))

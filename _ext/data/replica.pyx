@@ -169,7 +169,8 @@ cdef class Replica(Records):
             if hinted:
                 self.hints.add(object_key, record, local, new_target)
             elif stage:
-                data = self.staged[object_key] = self.sealed(object_key, record, local)
+                data = self.sealed(object_key, record, local)
+                self.staged.put(object_key, data)
             else:
                 data = stored_bytes(record, local)
                 self.disk.put(object_key, data)
@@ -179,7 +180,7 @@ cdef class Replica(Records):
         if self.corrupt_keys:
             self.corrupt_keys.discard(object_key)
         if atomic:
-            self.unsynced[object_key] = self.disk.sequence + (stage and not hinted)
+            self.unsynced[object_key] = self.staged.sequence + (stage and not hinted)
         if hinted:
             return False
         self.remember(object_key, record, local, data, SEAL_BYTES if stage else 0)
@@ -215,7 +216,7 @@ cdef class Replica(Records):
 
     def synced(self, uint64_t sequence):
         """Note that everything up to *sequence* is durable."""
-        self.unsynced = {key: number for key, number in self.unsynced.items() if number > sequence}
+        self.unsynced = {key: number for key, number in self.unsynced.items() if <uint64_t>number > sequence}
 
     def merge(self, bytes object_key not None, Record record not None, bytes hint_for=None):
         """Merge *record* into the record of the key, and return the result. Keep it for *hint_for* too, if given.

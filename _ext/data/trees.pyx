@@ -36,11 +36,8 @@ cdef object _OBJECTS = Family.OBJECTS
 
 
 cdef inline uint64_t _leaf_hash(bytes object_key, Record record) except? 0:
-    """Return what a record adds to its leaf: the hash of key, context and dots. The record remembers it."""
-    if record.leaf_key is None or record.leaf_key != object_key:
-        record.leaf = hash_bytes(object_key, record.hash())
-        record.leaf_key = object_key
-    return record.leaf
+    """Return what a record adds to its leaf: the hash of key, context and dots."""
+    return hash_bytes(object_key, record.hash())
 
 
 cdef inline int _cost(object found) except -1:

@@ -244,7 +244,10 @@ cdef inline _Handler _handler_of(bytes name):
 
 cdef object apply(Value value, list operation, bint upgraded):
     """See `run_one`."""
-    cdef _Handler handler = _handler_of(operation[0])
+    return _apply_with(_handler_of(operation[0]), value, operation, upgraded)
+
+
+cdef object _apply_with(_Handler handler, Value value, list operation, bint upgraded):
     if handler is None or not handler.least <= len(operation) <= handler.most:
         return f"-ERR wrong arguments for '{shown(operation[0]).lower()}' command"
     try:
@@ -286,10 +289,12 @@ cdef class Executor:
         cdef Value value = value_of(held.value, <int64_t>time_to_ms(held.end), now, held.collection)
         cdef list replies = [], operation
         cdef _Handler handler
+        cdef bint upgraded
         for operation in operations:
             handler = _handler_of(operation[0])
             if handler is not None or operation[0] != STILL_MISSING:
-                replies.append(apply(value, operation, handler is not None and handler.new_format and self.upgraded()))
+                upgraded = handler is not None and handler.new_format and self.upgraded()
+                replies.append(_apply_with(handler, value, operation, upgraded))
             elif self._is_untouched(held, operation):
                 replies.append("OK")
             else:

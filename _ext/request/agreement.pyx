@@ -110,7 +110,7 @@ cdef uint64_t _floor(Change change, uint64_t now, uint64_t epoch) noexcept:
 
 cdef bint release(Proposer proposer, bytes object_key) except -1:
     """Forget the promise for a key, so that its record can be changed directly. False: an agreement is in flight."""
-    cdef Agreement agreement = proposer.agreements.get(object_key)
+    cdef Agreement agreement = proposer.agreements.get(object_key) if proposer.agreements else None
     if agreement is not None:
         if agreement.step is not None:
             return False
@@ -177,7 +177,7 @@ cdef class Proposer:
         if not isinstance(agreement.step, AgreementPause) or agreement.round_trip_ns() >= BUCKET_NS:
             return 0
         with suppress(StoreError):
-            own = self.table.peek_staged(agreement.object_key, &local)
+            own = self.table.peek_staged(agreement.object_key, &local, borrow=False)
         return agreement.advance() if own is not None and is_decided(own) else 0
 
     cdef int drop_idle_logs(self) except -1:

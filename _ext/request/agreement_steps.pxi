@@ -1,14 +1,14 @@
 # Part of agreement.pyx: what an `Agreement` can wait for. Each of these objects serves once.
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint32_t
 
 from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
 from dynafast._ext.data.record cimport put_record
 from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport cast_vote
-from dynafast._ext.request.counting cimport count_votes, reaches
-from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
+from dynafast._ext.request.counting cimport Votes, add_vote, begin_votes, count_votes, reaches
+from dynafast._ext.request.quorum cimport ASKED, FAILED
 from dynafast._ext.request.view cimport expect_response
 from dynafast._ext.wire.connection cimport ACCEPT, PREPARE
 
@@ -22,14 +22,13 @@ cdef class LeaderBallot(Ballot):
 
     cdef bint could_win(self, uint32_t voters) noexcept:
         """Whether the reachable nodes among *voters*, which has a bit for each slot, are a majority."""
-        cdef uint8_t[SLOTS_MAX] masks
-        cdef int[SLOTS_MAX] hosts
-        cdef int i, votes = 0
+        cdef Votes votes
+        cdef int i
+        begin_votes(&votes)
         for i in range(self.count):
             if self.slots[i].state == ASKED and voters >> i & 1:
-                masks[votes], hosts[votes] = self.slots[i].expected, self.slots[i].host
-                votes += 1
-        return votes > 0 and reaches(count_votes(masks, hosts, votes), self.wanted, self.need)
+                add_vote(&votes, self.slots[i].host, self.slots[i].expected)
+        return votes.count > 0 and reaches(count_votes(&votes), self.wanted, self.need)
 
     cdef uint32_t writers(self) noexcept:
         """Return a bit for this node, and for each peer whose disk takes writes."""

@@ -22,10 +22,20 @@ from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport READ, RUN, Change, is_tried
 from dynafast._ext.data.record cimport Record, decode_record
 from dynafast._ext.invariants cimport violated
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, waited
-from dynafast._ext.request.counting cimport count_votes, hosts_needed, majority as majority_of, reaches, seats_to_agree
+from dynafast._ext.request.counting cimport (
+    Votes,
+    add_vote,
+    begin_votes,
+    count_votes,
+    hosts_needed,
+    majority as majority_of,
+    reaches,
+    seats_to_agree,
+)
 from dynafast._ext.request.messages cimport DIRECT_MAX
-from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum, Slot
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot
 from dynafast._ext.request.table cimport (
     ATOMIC_CHANGING,
     ATOMIC_READING,
@@ -75,22 +85,17 @@ cdef class Ballot(Quorum):
             pending: include those that may still come.
             same: of the answers, count only those whose record has *digest*.
         """
-        cdef uint8_t[SLOTS_MAX] masks
-        cdef int[SLOTS_MAX] hosts
+        cdef Votes votes
         cdef Slot *slot
-        cdef uint8_t mask
-        cdef int i, votes = 0
+        cdef int i
+        begin_votes(&votes)
         for i in range(self.count):
             slot = &self.slots[i]
-            mask = 0
             if slot.state == DONE and (not same or slot.digest == digest):
-                mask = slot.stated
+                add_vote(&votes, slot.host, slot.stated)
             elif slot.state == ASKED and pending:
-                mask = slot.expected
-            if mask:
-                masks[votes], hosts[votes] = mask, slot.host
-                votes += 1
-        return reaches(count_votes(masks, hosts, votes), self.wanted, self.need)
+                add_vote(&votes, slot.host, slot.expected)
+        return reaches(count_votes(&votes), self.wanted, self.need)
 
     cdef int heard(self, int place, uint8_t seats, Record record) except -1:
         """Count an answer: *record* is what the node had; None: nothing, or it does not matter."""
@@ -186,6 +191,7 @@ cdef class ChangeRequest(NodeOperation):
     cdef int deliver(self, Register register) except -1:
         """Respond with the result, and with the version and the expiry that *register* has."""
         cdef Py_ssize_t size
+        cdef uint64_t time
         if self.outcome.code is not None:
             return self.refuse(self.outcome.code, _PROBLEMS[self.outcome.code])
         _log_if_slow(self, None)
@@ -194,9 +200,8 @@ cdef class ChangeRequest(NodeOperation):
             self.table.stats.note(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.started_ns)
             self.register = register
             if self.change.action == RUN:   # the connection of a redis client takes the replies as they are
-                self.client.reply(
-                    self.client_id, [self.outcome.result, register.version, register.end, self.table.clock.now()]
-                )
+                time = self.table.clock.now()
+                self.client.ran(self.client_id, self.outcome.result, register.version, register.end, time)
             else:
                 size = 0 if register.value is None else PyBytes_GET_SIZE(register.value)
                 self.client.changed(self.client_id, self, self.change.action == READ and size >= DIRECT_MAX)
@@ -255,6 +260,9 @@ cdef class ChangeRequest(NodeOperation):
 
     cdef int expired(self) except -1:
         return self.give_up("unavailable", "a majority of the replicas did not agree in time")
+
+
+pool(ChangeRequest)
 
 
 cdef class DeferredAtomic(Deferred):

@@ -26,6 +26,8 @@ from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, d
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+cimport cython
+
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item
@@ -62,6 +64,7 @@ from dynafast._ext.request.table cimport (
     Stats,
     check_synced,
     deadline_of,
+    locate_key,
     object_key_of,
     position_in,
     start_waiting,
@@ -186,7 +189,7 @@ cdef class Coordinator(RequestTable):
         cdef Put put
         if self.writer.router.sends_away(write):
             return 1
-        put = Put.__new__(Put) if self.ranks_once else Format4Put.__new__(Format4Put)
+        put = <Put>(Put.__new__(Put) if self.ranks_once else Format4Put.__new__(Format4Put))
         return put.begin(self.writer, write)
 
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
@@ -208,14 +211,16 @@ cdef class Coordinator(RequestTable):
         change.function = self.commands
         return coordinate_change(self.proposer, conn, id, key, change)
 
-    cdef int fetch(self, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest) except -1:
-        return on_fetch(self, conn, id, key, has_digest, digest)
+    cdef int fetch(
+        self, Connection conn, uint64_t id, const uint8_t *key, Py_ssize_t size, bint has_digest, uint64_t digest
+    ) except -1:
+        return on_fetch(self, conn, id, locate_key(self, b"", key, size), has_digest, digest)
 
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record,
-        uint64_t replaced,
+        self, Connection conn, uint64_t id, const uint8_t *key, Py_ssize_t size, uint64_t target, int flags,
+        uint64_t epoch, bytes record, uint64_t replaced,
     ) except -1:
-        return on_store(self, conn, id, key, target, flags, epoch, record, replaced)
+        return on_store(self, conn, id, locate_key(self, b"", key, size), target, flags, epoch, record, replaced)
 
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1:
         on_ballot(self, conn, id, key, epoch, ballot, None)
@@ -270,7 +275,7 @@ cdef class Coordinator(RequestTable):
             if id == 0 and op == ERROR:
                 self.dismissed(peer, body, rest)
             elif request is not None:       # else the request has ended
-                if isinstance(request, Call):   # a background task may only read what the store has accepted
+                if type(request) is Call:   # a background task may only read what the store has accepted
                     self.commits.commit()
                 request.received(peer, op, body, rest)
         except ValueError as error:
@@ -398,12 +403,13 @@ cdef class Coordinator(RequestTable):
         """Return the connections that got output, or are to be closed, since the last call."""
         cdef list dirty = self.dirtied()
         self.sent(self.now_ns)
-        return dirty
+        return dirty or []
 
     cdef list dirtied(self):
         self.commits.commit()
-        cdef list dirty = self.dirty
-        self.dirty = []
+        cdef list dirty = None
+        if self.dirty:
+            dirty, self.dirty = self.dirty, []
         return dirty
 
     # ---- for background tasks
@@ -525,6 +531,7 @@ cdef class Coordinator(RequestTable):
         return 0
 
 
+@cython.final
 cdef class Call(NodeOperation):
     """A rare request of this node to a peer; ``done(result, error)`` is called exactly once."""
 

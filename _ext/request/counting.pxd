@@ -1,6 +1,19 @@
 """See ``_ext/request/counting.pyx``."""
 
-from libc.stdint cimport uint8_t
+from libc.stdint cimport uint8_t, uint64_t
+
+
+cdef enum:
+    COUNTED_MAX = 64                # votes in one count
+
+
+cdef struct Votes:
+    int count
+    uint8_t seats                   # of all votes, as bits
+    uint64_t hosts_seen             # as bits. Two hosts may get the same bit, which only makes counting slower
+    uint64_t overlap                # 0 in the usual case: each vote has a single seat and a host of its own
+    uint8_t[COUNTED_MAX] masks
+    int[COUNTED_MAX] hosts
 
 
 cdef struct Tally:
@@ -12,9 +25,37 @@ cdef struct Tally:
 cpdef int majority(int replicas) noexcept
 cpdef int overlapping(int quorum, int replicas) noexcept
 cdef int seats_to_agree(int wanted, int hosts, int replicas) noexcept
-cdef int count_bits(uint8_t mask) noexcept
-cdef Tally count_votes(const uint8_t *masks, const int *hosts, int count) noexcept
+cdef int match_seats(const uint8_t *masks, const int *hosts, int count) noexcept
 cdef tuple missing(Tally tally, int wanted, int needed)
+
+
+cdef inline int count_bits(uint8_t mask) noexcept:
+    cdef int count = 0
+    while mask:
+        mask &= mask - 1
+        count += 1
+    return count
+
+
+cdef inline void begin_votes(Votes *votes) noexcept:
+    votes.count = votes.seats = votes.hosts_seen = votes.overlap = 0
+
+
+cdef inline void add_vote(Votes *votes, int host, uint8_t mask) noexcept:
+    """Add one of at most `COUNTED_MAX` votes, unless it has no seat."""
+    cdef uint64_t bit = <uint64_t>1 << (host & 63)
+    if mask:
+        votes.overlap |= (mask & ((mask - 1) | votes.seats)) | (bit & votes.hosts_seen)
+        votes.seats |= mask
+        votes.hosts_seen |= bit
+        votes.masks[votes.count], votes.hosts[votes.count] = mask, host
+        votes.count += 1
+
+
+cdef inline Tally count_votes(const Votes *votes) noexcept:
+    if not votes.overlap:
+        return Tally(votes.count, votes.count, votes.count)
+    return Tally(votes.count, count_bits(votes.seats), match_seats(votes.masks, votes.hosts, votes.count))
 
 
 cdef inline int hosts_needed(int wanted, int hosts) noexcept:

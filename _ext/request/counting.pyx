@@ -17,9 +17,6 @@ May not: decide whose response counts, such as that of a fallback.
 
 from dynafast._ext.request.view cimport SEATS_MAX
 
-cdef enum:
-    COUNTED_MAX = 64                # votes in one count
-
 
 cpdef int majority(int replicas) noexcept:
     """Return the smallest quorum of which any two share a seat."""
@@ -34,31 +31,6 @@ cpdef int overlapping(int quorum, int replicas) noexcept:
 cdef int seats_to_agree(int wanted, int hosts, int replicas) noexcept:
     """Return how many seats the stricter rule needs, if *hosts* serve the partition."""
     return wanted if hosts >= wanted else replicas
-
-
-cdef int count_bits(uint8_t mask) noexcept:
-    cdef int count = 0
-    while mask:
-        mask &= mask - 1
-        count += 1
-    return count
-
-
-cdef Tally count_votes(const uint8_t *masks, const int *hosts, int count) noexcept:
-    """Count up to COUNTED_MAX votes, each of which has a seat."""
-    cdef bint plain = True              # the usual case: one seat per node, and all seats and hosts are distinct
-    cdef uint8_t every = 0
-    cdef int i, j
-    for i in range(count):
-        if masks[i] & (masks[i] - 1) or masks[i] & every:
-            plain = False
-        for j in range(i):
-            if hosts[j] == hosts[i]:
-                plain = False
-        every |= masks[i]
-    if plain:
-        return Tally(count, count, count)
-    return Tally(count, count_bits(every), _match(masks, hosts, count))
 
 
 cdef tuple missing(Tally tally, int wanted, int needed):
@@ -80,7 +52,7 @@ cdef bint _seat_host(const uint8_t *masks, int host, int *holder, int *visited) 
     return False
 
 
-cdef int _match(const uint8_t *masks, const int *hosts, int count) noexcept:
+cdef int match_seats(const uint8_t *masks, const int *hosts, int count) noexcept:
     """Return the largest number of distinct seats on distinct hosts: a matching of hosts with seats.
 
     *count* is at most COUNTED_MAX.
@@ -109,17 +81,14 @@ cdef int _match(const uint8_t *masks, const int *hosts, int count) noexcept:
 
 # ---- for Python, where votes are pairs of a host and its seats
 
-cdef Tally _count_pairs(votes) except *:
-    cdef uint8_t[COUNTED_MAX] masks
-    cdef int[COUNTED_MAX] hosts
-    cdef int count = 0
-    for host, mask in votes:
-        if count == COUNTED_MAX:
+cdef Tally _count_pairs(pairs) except *:
+    cdef Votes votes
+    begin_votes(&votes)
+    for host, mask in pairs:
+        if votes.count == COUNTED_MAX:
             raise ValueError(f"at most {COUNTED_MAX} answers")
-        hosts[count], masks[count] = host, mask & 0xFF      # a peer may state any number
-        if masks[count]:
-            count += 1
-    return count_votes(masks, hosts, count)
+        add_vote(&votes, host, mask & 0xFF)     # a peer may state any number
+    return count_votes(&votes)
 
 
 def distinct_seats(votes):

@@ -16,6 +16,7 @@ from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
 from dynafast._ext.keys cimport name_offset
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.activity cimport DISK, Cause
 from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
@@ -117,11 +118,12 @@ cdef class Reader(Outcome):
         cdef Py_ssize_t partition = table.view.locate(position)
         cdef int wanted = max(options.need or table.read_quorum, options.primaries)
         cdef Record own = None
+        cdef Local local
         if wanted == 1 or (
             len(<tuple>table.view.holders[partition]) == 1 and wanted <= count_bits(table.view.mine(partition))
         ):
             try:
-                own = table.borrow(object_key_of(position, key))
+                own = table.borrow(object_key_of(position, key), &local)
             except StoreError:
                 pass                        # the get meets the error again, and asks other replicas
         if own is None or own.value_bytes() >= LARGE:   # a large record is never lent
@@ -483,6 +485,9 @@ cdef class Get(Quorum):
         return self.refuse(
             "timeout", f"needed {needed} {what}, {have} responded in time", {"needed": needed, "answered": have},
         )
+
+
+pool(Get)
 
 
 cdef class DeferredGet(Deferred):

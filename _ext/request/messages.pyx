@@ -21,7 +21,15 @@ from dynafast._ext.codec cimport (
     reserve,
     store_be,
 )
-from dynafast._ext.data.record cimport Record, Version, close_context, is_overwrite, put_record, with_put, write_name
+from dynafast._ext.data.record cimport (
+    Record,
+    Version,
+    is_overwrite,
+    put_record,
+    put_sealed_context,
+    with_put,
+    write_name,
+)
 from dynafast._ext.request.table cimport ID_SIZE
 from dynafast._ext.wire.connection cimport FETCH, REPLACE, STORE, Connection
 
@@ -56,11 +64,7 @@ cdef int put_live(Buffer out, Record record, uint64_t now, bint newest) except -
 
 
 cdef int put_context(Buffer out, Record record, bytes key, uint64_t seal, uint64_t now) except -1:
-    cdef bytes sealed
-    if record.entry_count == 0:
-        return put_byte(out, CBOR_NULL)
-    sealed = close_context(record, key, seal, now)
-    return put_bytes(out, PyBytes_AS_STRING(sealed), PyBytes_GET_SIZE(sealed))
+    return put_sealed_context(out, record, key, seal, now) if record.entry_count else put_byte(out, CBOR_NULL)
 
 
 cdef int put_written(

@@ -26,6 +26,7 @@ from dynafast._ext.data.record cimport (
     shown_name,
     top_of,
 )
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.dots cimport DotIssuer, check_only, check_remembered
 from dynafast._ext.request.quorum cimport too_many
@@ -105,7 +106,7 @@ cdef class Put(Replication):
         if step != PROCEED:
             return step
         seen = _context_of(self)
-        held = self.table.peek_staged(self.object_key, &local)
+        held = self.table.peek_staged(self.object_key, &local, borrow=False)
         step = self.load(held, seen)
         if step != PROCEED:
             return step
@@ -282,6 +283,9 @@ cdef class Put(Replication):
             return False
         self.writer.stale.append((self, place, epoch, self.table.now_ns))
         return True
+
+
+pool(Put)
 
 
 cdef inline Record _context_of(Put put):

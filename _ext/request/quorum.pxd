@@ -31,7 +31,6 @@ cdef enum State:
     SPARE = 4                       # not asked, as long as the others are enough
 
 
-# Keep this small: Python's fast allocator serves a `Get` only up to 512 bytes.
 cdef struct Slot:                   # one node that a request asks
     PyObject *peer                  # borrowed from `holders` or `others` of the request
     int host
@@ -74,7 +73,7 @@ cdef class Quorum(NodeOperation):
     ) except -1
     cdef int check_reachable(self) except -1
     cdef int full_disks(self) noexcept
-    cdef int make_room(self) except -1
+    cdef int move_slots(self) except -1
     cdef bint can_ask(self, Peer who) noexcept
     cdef int place(self, Peer who) noexcept
     cdef int enter(self, Peer who, uint8_t expected, int target) except -2

@@ -16,9 +16,19 @@ from libc.string cimport memcpy, memset
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
-from dynafast._ext.request.counting cimport Tally, count_bits, count_votes, hosts_needed, missing, reaches
+from dynafast._ext.request.counting cimport (
+    Tally,
+    Votes,
+    add_vote,
+    begin_votes,
+    count_bits,
+    count_votes,
+    hosts_needed,
+    missing,
+    reaches,
+)
 from dynafast._ext.request.table cimport NodeOperation, RequestTable, log_if_slow, object_key_of
-from dynafast._ext.request.view cimport SEATS_MAX, Peer, View
+from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport PEER, Connection
 
 
@@ -103,7 +113,7 @@ cdef class Quorum(NodeOperation):
         """Return how many of the nodes cannot take this request because their disk is full."""
         return 0
 
-    cdef int make_room(self) except -1:
+    cdef int move_slots(self) except -1:
         """Move the slots out of this object, into memory for SLOTS_MAX of them. Pointers to slots are invalid then."""
         cdef Slot *slots
         if self.slots == self.usual:
@@ -128,20 +138,12 @@ cdef class Quorum(NodeOperation):
 
     cdef int enter(self, Peer who, uint8_t expected, int target) except -2:
         """Add a slot for a node to ask; return its index, or -1 if there is no room."""
-        cdef Slot *slot
         if self.count == SLOTS_MAX:
             return -1
         if self.count == SLOTS_USUAL:
-            self.make_room()
-        slot = &self.slots[self.count]
-        memset(slot, 0, sizeof(Slot))
-        slot.state = ASKED if self.can_ask(who) else FAILED
-        slot.host = who.host
-        slot.target = target
-        slot.expected = expected
-        slot.peer = <PyObject *>who
-        if self.count >= len(self.holders):
-            self.others = [who] if self.others is None else [*self.others, who]
+            self.move_slots()
+        _fill(&self.slots[self.count], self, who, expected, target)
+        self.others = [who] if self.others is None else [*self.others, who]
         self.count += 1
         return self.count - 1
 
@@ -152,9 +154,12 @@ cdef class Quorum(NodeOperation):
         cdef int i, j
         self.holders = holders
         self.others = None
-        self.count = self.hosts = 0
-        for i in range(len(holders)):
-            self.enter(holders[i], masks[i], target=-1)
+        self.count = len(holders)
+        self.hosts = 0
+        if self.count > SLOTS_USUAL:
+            self.move_slots()
+        for i in range(self.count):
+            _fill(&self.slots[i], self, <Peer>holders[i], masks[i], target=-1)
             for j in range(i):
                 if self.slots[j].host == self.slots[i].host:
                     break
@@ -221,11 +226,11 @@ cdef class Quorum(NodeOperation):
             pending: include nodes that may still answer, with the seats that this node's view has for them.
             synced: of the answers, include only those of nodes that have fsynced the write.
         """
-        cdef uint8_t[SLOTS_MAX] masks
-        cdef int[SLOTS_MAX] hosts
+        cdef Votes votes
         cdef Slot *slot
-        cdef int i, votes = 0
+        cdef int i
         cdef uint8_t mask
+        begin_votes(&votes)
         for i in range(self.count):
             slot = &self.slots[i]
             mask = 0
@@ -238,11 +243,9 @@ cdef class Quorum(NodeOperation):
                 (pending and slot.state == ASKED) or (self.counted(i) and (slot.synced or not synced))
             ):
                 mask = slot.expected
-            if mask:
-                masks[votes], hosts[votes] = mask, slot.host
-                votes += 1
-        if injected("count-nodes"): return Tally(votes, SEATS_MAX, self.count_in(DONE) + pending * self.count_in(ASKED))
-        return count_votes(masks, hosts, votes)
+            add_vote(&votes, slot.host, mask)
+        if injected("count-nodes"): return Tally(votes.count, 8, self.count_in(DONE) + pending * self.count_in(ASKED))
+        return count_votes(&votes)
 
     cdef int count_in(self, State state) noexcept:
         """Return how many of the nodes are in *state*."""
@@ -456,6 +459,15 @@ cdef class Quorum(NodeOperation):
         return put_receipt(out, self.need, _primary_nodes(self, synced=False), fallbacks, synced, flags)
 
 
+cdef inline void _fill(Slot *slot, Quorum quorum, Peer who, uint8_t expected, int target) noexcept:
+    memset(slot, 0, sizeof(Slot))
+    slot.state = ASKED if quorum.can_ask(who) else FAILED
+    slot.host = who.host
+    slot.target = target
+    slot.expected = expected
+    slot.peer = <PyObject *>who
+
+
 cdef Peer _first_unasked(Quorum quorum, tuple peers):
     """Return the first of *peers* that can take the request, and whose host has no slot yet; None if there is none."""
     cdef Peer peer
@@ -472,22 +484,21 @@ cdef Peer _first_unasked(Quorum quorum, tuple peers):
     return None
 
 
-cdef int _primary_nodes(Quorum quorum, bint synced) noexcept:
+cdef inline int _primary_nodes(Quorum quorum, bint synced) noexcept:
     """Return how many nodes have responded for distinct seats. *synced*: count only those that have fsynced the write.
 
     This is the count of `Quorum.tally`, by node instead of by host, so a receipt never shows less than the quorum.
     While a seat moves, its old and its new owner may both state it. They count as two if one has another seat too.
     """
-    cdef uint8_t[SLOTS_MAX] masks
-    cdef int[SLOTS_MAX] nodes
+    cdef Votes votes
     cdef Slot *slot
-    cdef int i, votes = 0
+    cdef int i
+    begin_votes(&votes)
     for i in range(quorum.count):
         slot = &quorum.slots[i]
-        if slot.target < 0 and slot.state == DONE and slot.stated and (slot.synced or not synced):
-            masks[votes], nodes[votes] = slot.stated, i
-            votes += 1
-    return count_votes(masks, nodes, votes).replicas
+        if slot.target < 0 and slot.state == DONE and (slot.synced or not synced):
+            add_vote(&votes, i, slot.stated)
+    return count_votes(&votes).replicas
 
 
 cdef int put_receipt(Buffer out, int need, int primaries, int fallbacks, int synced, int flags) except -1:

@@ -11,6 +11,7 @@ from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
 from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport THIS_NODE, Change, is_tried
+from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.probes cimport reached
 from dynafast._ext.request.activity cimport NOTABLE_NS
@@ -28,9 +29,8 @@ from dynafast._ext.request.table cimport (
     RequestTable,
     check_synced,
     deadline_of,
+    locate_key,
     log_if_slow,
-    object_key_of,
-    position_in,
 )
 from dynafast._ext.request.view cimport Peer, expect_response, expected_latency_ns
 from dynafast._ext.wire.connection cimport CHANGE, ERROR, GET_FOR_UPDATE, LARGE, PEER, Connection, Held
@@ -52,7 +52,6 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     cdef RequestTable table = proposer.table
     cdef ChangeRequest request
     cdef bytes object_key
-    cdef uint64_t position
     cdef bint alone, may_follow = conn.role_code != PEER and not change.stays
     cdef Held memory = table.memory
     cdef Py_ssize_t partition, size = change.size()
@@ -60,14 +59,12 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
         conn.fail(id, "too-large", f"the key of an atomic value must have 1 to {_ATOMIC_KEY_MAX} bytes")
         return 0
     table.clock.observe(change.sent)
-    key = _ATOMIC + key
-    position = position_in(table, key)
-    object_key = object_key_of(position, key)
+    object_key = locate_key(table, _ATOMIC, key, PyBytes_GET_SIZE(key))
     if size >= LARGE and memory is None:
         if not conn.can_hold(id, size):
             return later_change(table, conn, id, object_key, change).await_memory(size, change.deadline_ns)
         memory = conn.hold(size)
-    partition = table.view.locate(position)
+    partition = table.view.locate(leading_position(object_key))
     if table.view.mine(partition) == 0:
         return _relay_change(proposer, conn, id, object_key, change, partition, memory)
     alone = _is_alone(table, partition) and not is_tried(change)
@@ -75,7 +72,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
         return _relay_change(proposer, conn, id, object_key, change, partition, memory)
     if table.me.full and may_follow and relays_writes(table, conn, partition):  # reads too: they may need an agreement
         return _relay_change(proposer, conn, id, object_key, change, partition, memory)
-    request = LoneChange.__new__(LoneChange) if alone and change.name else ChangeRequest.__new__(ChangeRequest)
+    request = LoneRequest.__new__(LoneRequest) if alone else ChangeRequest.__new__(ChangeRequest)
     request.client = conn
     request.client_id = id
     request.change = change
@@ -85,16 +82,17 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     change.sent = change.sent or table.clock.now()
     request.started_ns = table.arrival()
     request.memory = memory
-    if change.name:
-        table.enlist_until(request, change.deadline_ns)
-        if alone and _change_alone(proposer, <LoneChange>request, object_key):
-            return 0
-        return proposer.agree(object_key, request)
     request.table = table
     request.deadline_ns = change.deadline_ns
-    if alone and _read_alone(table, request, object_key):
+    if change.name:
+        table.enlist_until(request, change.deadline_ns)
+    if alone and (<LoneRequest>request).begin(proposer):
         return 0
-    return _read(proposer, request, read_ns=0)
+    return _ask_seats(proposer, request, read_ns=0)
+
+
+cdef int _ask_seats(Proposer proposer, ChangeRequest request, int64_t read_ns) except -1:
+    return proposer.agree(request.object_key, request) if request.change.name else _read(proposer, request, read_ns)
 
 
 cdef int _read(Proposer proposer, ChangeRequest request, int64_t read_ns) except -1:

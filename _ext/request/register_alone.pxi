@@ -1,11 +1,12 @@
 # Part of register.pyx: shortcuts for a node that has all seats of a partition, so that its record is the key's state.
 #
 # They do what an `AtomicRead` or an `Agreement` would do there, without the bookkeeping of a ballot. Whatever has to
-# wait for the disk, for memory or for other requests on the key is left to those.
+# wait for memory or for other requests on the key is left to those.
 
 from dynafast._ext.data.atomic cimport STEPS, accepted, promise_of, promised, register_of, with_register
 from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport vote
+from dynafast._ext.request.activity cimport DISK, waited
 from dynafast._ext.request.agreement cimport apply_change, release
 
 
@@ -18,73 +19,92 @@ cdef inline bint _is_unsynced(RequestTable table, bytes object_key) except -1:
     return table.replica.unsynced and object_key in table.replica.unsynced
 
 
-cdef bint _read_alone(RequestTable table, ChangeRequest request, bytes object_key) except -1:
-    """Respond to a read at once, or return False."""
-    cdef Local local
-    cdef Record own
-    cdef Register register
-    cdef uint64_t now
-    cdef bint unsynced = _is_unsynced(table, object_key)
-    if injected("read-alone-unsynced"): unsynced = False
-    if unsynced:
-        return False
-    try:
-        own = table.peek(object_key, &local)
-    except StoreError:
-        return False
-    if own is None or own.value_bytes() >= LARGE:
-        return False
-    now = table.clock.now()
-    register = readable(own, now)
-    if register is None:
-        return False
-    request.outcome = register.apply(request.change, now, floor=0)
-    request.deliver(register)
-    return True
+cdef class LoneRequest(ChangeRequest):
+    """A read or a change that waits for the store by itself, in the place of the node's own vote.
 
-
-cdef bint _change_alone(Proposer proposer, LoneChange request, bytes object_key) except -1:
-    """Stage the record with a change, under a ballot of its own; or return False.
-
-    Changes of a key that is being written are left to an agreement, which combines them into one write.
+    The methods that return a bool do nothing and return False if the request needs a ballot after all.
     """
-    cdef RequestTable table = proposer.table
-    cdef Local local
-    cdef Record held, written
-    cdef Register register
-    cdef uint64_t now, ballot, epoch = table.replica.epoch
-    if _is_unsynced(table, object_key) or not release(proposer, object_key):
-        return False
-    try:
-        held = table.peek(object_key, &local)
-        if held is None:
+
+    cdef Proposer proposer
+    cdef bint awaits_record
+    cdef int64_t read_ns            # when its record came from the disk; 0: it has not
+
+    cdef bint begin(self, Proposer proposer) except -1:
+        """Changes of a key that is being written are left to an agreement, which combines them into one write."""
+        cdef RequestTable table = self.table
+        cdef Local local
+        cdef Record held
+        cdef bint unsynced = _is_unsynced(table, self.object_key)
+        self.proposer = proposer
+        if injected("read-alone-unsynced") and not self.change.name: unsynced = False
+        if unsynced or (self.change.name and not release(proposer, self.object_key)):
             return False
-        register = register_of(held)
-        now = table.clock.tick()
-    except StoreError:
-        return False
-    if register.is_over(now) and not table.clock.verified:
-        return False
-    ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
-    if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
-        return False
-    register = apply_change(request, register.ended(now, max(now, epoch + 1)), now, epoch, None)
-    request.change.replies = None           # they are kept for a second try, and there is none
-    written = vote(held, ballot, with_register(register, ballot, now))
-    if written is None:
-        return violated("a node with all seats has outbid itself")
-    try:
-        table.commits.keep(object_key, held, written, &local, target=0)
-    except StoreError as error:
-        request.rejected(error)
+        try:
+            held = table.borrow(self.object_key, &local)
+            if held is None:
+                return self.await_record()
+        except StoreError:
+            return False
+        return self.write(held, &local) if self.change.name else self.read(held)
+
+    cdef bint await_record(self) except -1:
+        """Raises StoreBusyError if too many requests wait for the disk."""
+        self.table.backlog.check_deferred(0)
+        self.awaits_record = True
+        if not self.table.pending.has(self):
+            self.table.enlist_until(self, self.deadline_ns)
+        self.table.backlog.await_read(self)
         return True
-    table.commits.stage(request)
-    table.commits.bound_staged()
-    return True
 
+    cdef int arrived(self, object error) except -1:
+        cdef RequestTable table = self.table
+        self.awaits_record, self.read_ns = False, table.now_ns
+        if not self.change.name:
+            table.pending.remove(self)      # a read has a deadline of its own only while it waits
+        if error is None and _is_alone(table, table.replica.partition_of(self.object_key)):
+            if self.begin(self.proposer):
+                return 0
+        return _ask_seats(self.proposer, self, self.read_ns)
 
-cdef class LoneChange(ChangeRequest):
-    """A change that may wait for the store by itself, in the place of the node's own vote."""
+    cdef bint read(self, Record held) except -1:
+        """Respond at once."""
+        cdef uint64_t now = self.table.clock.now()
+        cdef Register register = None if held.value_bytes() >= LARGE else readable(held, now)
+        if register is None:
+            return False
+        self.outcome = register.apply(self.change, now, floor=0)
+        self.deliver(register)
+        return True
+
+    cdef bint write(self, Record held, Local *local) except -1:
+        """Stage the record with the change, under a ballot of its own."""
+        cdef RequestTable table = self.table
+        cdef Record written
+        cdef Register register
+        cdef uint64_t now, ballot, epoch = table.replica.epoch
+        try:
+            register = register_of(held)
+            now = table.clock.tick()
+        except StoreError:
+            return False
+        if register.is_over(now) and not table.clock.verified:
+            return False
+        ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
+        if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
+            return False
+        self.change.is_last_try = True
+        register = apply_change(self, register.ended(now, max(now, epoch + 1)), now, epoch, None)
+        written = vote(held, ballot, with_register(register, ballot, now))
+        if written is None:
+            return violated("a node with all seats has outbid itself")
+        try:
+            table.commits.keep(self.object_key, held, written, local, target=0)
+        except StoreError as error:
+            self.rejected(error)
+            return True
+        table.commits.stage(self)
+        table.commits.bound_staged()
+        return True
 
     cdef int accepted(self) except -1:
         if injected("change-alone-unsynced"): return self.covered()
@@ -96,3 +116,7 @@ cdef class LoneChange(ChangeRequest):
     cdef int covered(self) except -1:
         check_synced(self)
         return self.deliver(self.outcome.register)
+
+    cdef list timeline(self, bint failed):
+        cdef int64_t read_ns = self.table.now_ns if self.awaits_record else self.read_ns
+        return [waited(DISK, read_ns), *ChangeRequest.timeline(self, failed)]

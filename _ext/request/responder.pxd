@@ -26,10 +26,10 @@ cdef class RecordResponse(NodeOperation):
 
 
 cdef int on_fetch(
-    RequestTable table, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest
+    RequestTable table, Connection conn, uint64_t id, bytes object_key, bint has_digest, uint64_t digest
 ) except -1
 cdef int on_store(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch,
+    RequestTable table, Connection conn, uint64_t id, bytes object_key, uint64_t target, int flags, uint64_t epoch,
     bytes record, uint64_t replaced,
 ) except -1
 cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition)

@@ -12,47 +12,48 @@ from libc.string cimport memset
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
 from dynafast._ext.data.atomic cimport is_atomic
+from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.data.record cimport Local, Record, Version, decode_record, floor_of, has_format_5, put_record
+from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport GIVEN, NONE
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.table cimport (
     Deferred,
     NodeOperation,
     RequestTable,
     check_synced,
-    object_key_of,
     peer_deadline,
-    position_in,
 )
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPORT, STORED, Connection
 
 
 cdef int on_fetch(
-    RequestTable table, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest
+    RequestTable table, Connection conn, uint64_t id, bytes object_key, bint has_digest, uint64_t digest
 ) except -1:
-    cdef uint64_t position = position_in(table, key)
-    cdef bytes object_key = object_key_of(position, key)
+    cdef Py_ssize_t partition = table.view.locate(leading_position(object_key))
     cdef DeferredFetch deferred
     cdef RecordResponse response
     cdef Local local
-    cdef Record record
+    cdef Record record = None
     cdef Py_ssize_t needed = 0
-    cdef bint unsynced, same = False
+    cdef bint unsynced, same, is_missing = False
     if table.refuses_early(conn, id):
         return 0
     try:
-        record = table.recall(object_key, digest, to_replace=False) if has_digest else None
-        if record is None:
-            record = table.peek(object_key, &local) if is_atomic(object_key) else table.borrow(object_key)
+        same = has_digest and table.settle(object_key) and table.replica.is_known_as(object_key, digest)
+        if not same:
+            record = table.peek(object_key, &local) if is_atomic(object_key) else table.borrow(object_key, &local)
+            is_missing = record is None
         if record is not None:
             same = has_digest and record.entry_count and record.hash() == digest
             needed = 0 if same else record.value_bytes()
-        if record is None or (needed >= LARGE and table.memory is None and not conn.can_hold(id, needed)):
+        if is_missing or (needed >= LARGE and table.memory is None and not conn.can_hold(id, needed)):
             deferred = DeferredFetch.__new__(DeferredFetch)
             deferred.has_digest = has_digest
             deferred.digest = digest
-            deferred.bind(table, conn, id, key, object_key)
+            deferred.bind(table, conn, id, object_key[POSITION_SIZE:], object_key)
             if record is not None:
                 return deferred.await_memory(needed, peer_deadline(table))
             return deferred.await_record(0, peer_deadline(table))
@@ -61,26 +62,22 @@ cdef int on_fetch(
     unsynced = table.replica.unsynced and object_key in table.replica.unsynced
     if injected("read-unflushed"): unsynced = False
     if unsynced:
-        response = show_record(table, conn, id, table.view.locate(position))
+        response = show_record(table, conn, id, partition)
         response.held = record
         response.same = same
         return table.commits.await_sync(response)
-    return _send_fetched(
-        table, conn, id, table.view.mine(table.view.locate(position)), table.replica.epoch, record, same
-    )
+    return _send_fetched(table, conn, id, table.view.mine(partition), table.replica.epoch, record, same)
 
 
 cdef int on_store(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch,
+    RequestTable table, Connection conn, uint64_t id, bytes object_key, uint64_t target, int flags, uint64_t epoch,
     bytes record, uint64_t replaced,
 ) except -1:
     """Merge a record. *replaced*: of a REPLACE, the digest of the record from which it descends; else 0."""
-    cdef uint64_t position = position_in(table, key)
-    cdef Py_ssize_t partition = table.view.locate(position)
+    cdef Py_ssize_t partition = table.view.locate(leading_position(object_key))
     cdef uint8_t seats = table.view.mine(partition)
     cdef uint8_t mode = table.replica.mode_at(partition)
     cdef uint64_t asked_target = target
-    cdef bytes object_key
     cdef Record incoming, merged, held = None
     cdef Local local
     cdef Acknowledgement response
@@ -113,7 +110,6 @@ cdef int on_store(
     if target and table.draining:
         conn.fail(id, "stopping", "this node is shutting down and accepts no more hints")
         return 0
-    object_key = object_key_of(position, key)
     response = Acknowledgement.__new__(Acknowledgement)
     try:
         incoming = decode_record(record)
@@ -125,14 +121,14 @@ cdef int on_store(
             memset(&local, 0, sizeof(Local))
             held = _stand_in(table, object_key, replaced, incoming)
         if held is None:
-            held = table.peek_staged(object_key, &local)
+            held = table.peek_staged(object_key, &local, borrow=True)
         if held is None:
             deferred = DeferredStore.__new__(DeferredStore)
             deferred.target = asked_target
             deferred.flags = flags
             deferred.epoch = epoch
             deferred.record = record
-            deferred.bind(table, conn, id, key, object_key)
+            deferred.bind(table, conn, id, object_key[POSITION_SIZE:], object_key)
             return deferred.await_record(PyBytes_GET_SIZE(record), peer_deadline(table))
         for i in range(local.hint_count):
             known = known or local.hints[i] == target
@@ -182,15 +178,21 @@ cdef bint _is_worth_reporting(Record merged, Record incoming, int flags) noexcep
 cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Record incoming):
     """Return a stand-in for the record with *digest*, which *incoming* replaces; None if that record must be read.
 
+    The stand-in has that digest, and every other record descends from it.
+
     If the record expires, it does so by ``incoming.last``, and its item in the expiry index comes no later. So the
     stand-in gets a value that expires then. `Replica.keep` counts it for erasure, and adds an item to the index only if
     *incoming* needs an earlier one: renewing a TTL adds none. A permanent record has no item, and a stand-in without a
     value claims none.
     """
-    cdef Record held = table.recall(object_key, digest, to_replace=True)
+    cdef Record held
     cdef Version value
-    if held is None:
+    if table.awaits_record(object_key) or not table.replica.recalls(object_key, digest, to_replace=True):
         return None
+    held = Record.__new__(Record)
+    held.allocate_entries(1)
+    held.entries[0].actor = held.entries[0].counter = held.entries[0].time = 0
+    held.entry_count, held.hashed = 1, digest
     held.last = incoming.last       # with 0, it would pass for an expired record that awaits the first sweep
     if table.replica.hot.digests.is_expiring(object_key):
         memset(&value, 0, sizeof(Version))
@@ -238,6 +240,9 @@ cdef class Acknowledgement(NodeOperation):
         return conn.send_message(self.peer_id, out.data, out.size)
 
 
+pool(Acknowledgement)
+
+
 cdef class RecordResponse(NodeOperation):
     """A response to another node that shows a record. It waits until that record is synced."""
 
@@ -267,7 +272,7 @@ cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id
 cdef int _send_fetched(
     RequestTable table, Connection conn, uint64_t id, uint8_t seats, uint64_t epoch, Record record, bint same
 ) except -1:
-    """Respond with FETCHED. *same*: the other node has the same record."""
+    """Respond with FETCHED. *same*: the other node has the same record, so *record* may be None."""
     cdef Buffer out = table.scratch
     out.size = 0
     put_head(out, ARRAY, 5)
@@ -275,10 +280,10 @@ cdef int _send_fetched(
     put_uint(out, id)
     put_uint(out, seats)
     put_uint(out, epoch)
-    if record.entry_count == 0:
-        put_byte(out, CBOR_NULL)
-    elif same:
+    if same:
         put_byte(out, CBOR_TRUE)
+    elif record.entry_count == 0:
+        put_byte(out, CBOR_NULL)
     else:
         put_record(out, record)
     conn.settle()
@@ -293,7 +298,7 @@ cdef class DeferredFetch(Deferred):
     cdef uint64_t digest
 
     cdef int begin(self) except -1:
-        return on_fetch(self.table, self.conn, self.id, self.key, self.has_digest, self.digest)
+        return self.table.fetch(self.conn, self.id, self.key, len(self.key), self.has_digest, self.digest)
 
 
 cdef class DeferredStore(Deferred):
@@ -305,6 +310,6 @@ cdef class DeferredStore(Deferred):
     cdef bytes record
 
     cdef int begin(self) except -1:
-        return on_store(
-            self.table, self.conn, self.id, self.key, self.target, self.flags, self.epoch, self.record, replaced=0
+        return self.table.store(
+            self.conn, self.id, self.key, len(self.key), self.target, self.flags, self.epoch, self.record, replaced=0
         )

@@ -28,6 +28,7 @@ from dynafast._ext.codec cimport (
     put_uint,
     read_expect,
 )
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.homes cimport Homes
 from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.relay cimport (
@@ -256,6 +257,9 @@ cdef class PutRelay(Forward):
 
     cdef int give_up(self, str code, str message) except -1:
         return self.fail(code, message, {"needed": _needed(self), "answered": 0})
+
+
+pool(PutRelay)
 
 
 cdef bint is_relayed_by_a_replica(RequestTable table, WriteRequest write) except -1:

@@ -1,6 +1,6 @@
 """See ``_ext/request/table.pyx`` and the files that it includes."""
 
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer, Cursor
@@ -63,6 +63,7 @@ cdef class Pending:
     cdef uint64_t next_rid
     cdef Py_ssize_t count
     cdef dict wheel                 # bucket of time -> Buffer of request ids, 8 bytes each
+    cdef list buckets               # the keys of `wheel`, as a heap
     cdef Buffer last_rids           # the buffer of `last_bucket` in the wheel; None: look it up
     cdef int64_t last_bucket
     cdef uint64_t new_rid(self) noexcept
@@ -103,7 +104,7 @@ cdef class Backlog:
     cdef Replica replica
     cdef object store
     cdef dict reads                 # object key -> list of Operations that wait until its record has been read
-    cdef object unread              # deque of the keys in `reads` that no thread is reading yet
+    cdef list unread                # the keys in `reads` that no thread is reading yet, the oldest first
     cdef Py_ssize_t read_size       # of the largest object that was read lately
     cdef bint stalled               # the store has refused a write because it needs a pause
     cdef object paused              # deque of Deferreds that begin once the store takes writes again
@@ -195,10 +196,10 @@ cdef class RequestTable(Handler):
     cdef int enlist(self, NodeOperation request, int64_t timeout_ms) except -1
     cdef int enlist_until(self, NodeOperation request, int64_t deadline_ns) except -1
     cdef Record peek(self, bytes object_key, Local *local)
-    cdef Record borrow(self, bytes object_key)
+    cdef Record borrow(self, bytes object_key, Local *local)
     cdef bint settle(self, bytes object_key) except -1
-    cdef Record peek_staged(self, bytes object_key, Local *local)
-    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace)
+    cdef Record peek_staged(self, bytes object_key, Local *local, bint borrow)
+    cdef bint awaits_record(self, bytes object_key) except -1
     cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1
     cdef bint refuses_early(self, Connection conn, uint64_t id) except -1
     cdef int fail_store(self, Connection conn, uint64_t id, object error) except -1
@@ -206,6 +207,9 @@ cdef class RequestTable(Handler):
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1
     cdef int begin_put(self, WriteRequest write) except -1
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
+
+
+cdef bytes locate_key(RequestTable table, bytes prefix, const uint8_t *key, Py_ssize_t size)
 
 
 cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:

@@ -4,7 +4,9 @@ from dynafast.errors import CorruptRecordError, HintsFullError, StoreBusyError
 
 cimport cython
 
+from dynafast._ext.keys cimport position_at
 from dynafast._ext.request.activity cimport EVENT_LOOP, waited
+from dynafast._ext.xxh3 cimport hash_raw
 
 include "table_operation.pxi"       # the base of everything that waits
 include "table_pending.pxi"         # operations in flight, and their timers
@@ -60,11 +62,15 @@ cdef class RequestTable(Handler):
             self.slow_log.add(op, b"", None, None, self.now_ns, end_ns, [waited(EVENT_LOOP, end_ns)])
         return 0
 
+    cdef bint awaits_record(self, bytes object_key) except -1:
+        """Whether requests wait for the record of a key. Later ones must then wait behind them."""
+        return self.backlog.reads and object_key in self.backlog.reads
+
     cdef bint settle(self, bytes object_key) except -1:
         """Have the store accept a staged write of a key. Return False if earlier requests wait for the key's record."""
-        if self.backlog.reads and object_key in self.backlog.reads:
+        if self.awaits_record(object_key):
             return False
-        if self.commits.staged and object_key in self.replica.staged:
+        if self.commits.staged and self.replica.staged.has(object_key):
             self.commits.commit()
         return True
 
@@ -72,24 +78,13 @@ cdef class RequestTable(Handler):
         """Return the record to answer with, which the store has accepted; None: call `await_read` first."""
         return self.replica.peek(object_key, local, borrow=False) if self.settle(object_key) else None
 
-    cdef Record borrow(self, bytes object_key):
+    cdef Record borrow(self, bytes object_key, Local *local):
         """Do as `peek`, but the result may be `Records.lent`: use it at once, and keep no reference to it."""
-        cdef Local local
-        return self.replica.peek(object_key, &local, borrow=True) if self.settle(object_key) else None
+        return self.replica.peek(object_key, local, borrow=True) if self.settle(object_key) else None
 
-    cdef Record peek_staged(self, bytes object_key, Local *local):
+    cdef Record peek_staged(self, bytes object_key, Local *local, bint borrow):
         """Return the record that a write changes, which may only be staged yet; None: call `await_read` first."""
-        if self.backlog.reads and object_key in self.backlog.reads:
-            return None
-        return self.replica.peek(object_key, local, borrow=False)
-
-    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace):
-        """Do as `Records.recall`, in the order of `peek_staged` if *to_replace*, else in that of `peek`."""
-        if not self.replica.keeps_digests() or (self.backlog.reads and object_key in self.backlog.reads):
-            return None
-        if not to_replace:
-            self.settle(object_key)
-        return self.replica.recall(object_key, digest, to_replace)
+        return None if self.awaits_record(object_key) else self.replica.peek(object_key, local, borrow)
 
     cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1:
         """Count *size* bytes as all large values that a request has in memory; False if there is no room for them."""
@@ -145,6 +140,18 @@ cdef class RequestTable(Handler):
 
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         raise NotImplementedError
+
+
+cdef bytes locate_key(RequestTable table, bytes prefix, const uint8_t *key, Py_ssize_t size):
+    """Return the object key for *prefix* and the *size* bytes of a key. See `position_in`."""
+    cdef Py_ssize_t total = PyBytes_GET_SIZE(prefix) + size
+    cdef bytes result = PyBytes_FromStringAndSize(NULL, 8 + total)
+    cdef uint8_t *whole = <uint8_t *>PyBytes_AS_STRING(result) + 8
+    if total > size:
+        memcpy(whole, PyBytes_AS_STRING(prefix), total - size)
+    memcpy(whole + total - size, key, size)
+    store_be(whole - 8, position_at(whole, total) if table.new_format else hash_raw(whole, total, 0), 8)
+    return result
 
 
 include "table_deferred.pxi"        # requests that have not started; last, since it derives from `NodeOperation`

@@ -24,7 +24,7 @@ cdef class Backlog:
         self.replica = commits.replica
         self.store = commits.store
         self.reads = {}
-        self.unread = deque()
+        self.unread = []
         self.paused = deque()
         self.read_size = READ_SIZE_FIRST
 
@@ -58,8 +58,9 @@ cdef class Backlog:
 
     def take_reads(self, int limit):
         """Return up to *limit* object keys whose records must be read, the oldest first; give the results to `read`."""
-        limit = min(limit, self.read_room())
-        return [self.unread.popleft() for _ in range(min(len(self.unread), limit))]
+        cdef list keys = self.unread[:max(0, min(limit, self.read_room()))]
+        del self.unread[:len(keys)]
+        return keys
 
     def read(self, keys not None, found not None):
         """Take what the store's `get_many` has found under *keys* from `take_reads`; the waiting requests go on."""

@@ -45,7 +45,6 @@ cdef class GroupCommit:
     cdef int commit(self) except -1:
         """Have the store accept all staged writes, then let their requests go on; or undo and reject all of them."""
         cdef list staged, keys
-        cdef Operation request
         while self.staged:
             staged, keys, self.staged, self.keys = self.staged, self.keys, [], []
             self.staged_bytes = 0
@@ -55,15 +54,15 @@ cdef class GroupCommit:
                 for object_key in keys:
                     self.replica.undo(object_key)
                 for request in staged:
-                    request.rejected(error)
+                    (<Operation>request).rejected(error)
                 continue
             for request in staged:
-                request.accepted()
+                (<Operation>request).accepted()
         return 0
 
     cdef int await_sync(self, Operation request) except -1:
         """Call `Operation.covered` once everything that the store has accepted so far is durable."""
-        request.sequence = self.store.sequence
+        request.sequence = self.replica.staged.sequence
         self.waiting.append(request)
         return 0
 
@@ -77,8 +76,9 @@ cdef class GroupCommit:
             count = 1
             while count < len(self.waiting) and (<Operation>self.waiting[count]).sequence <= sequence:
                 count += 1
-            covered = self.waiting[:count]
-            del self.waiting[:count]
+            covered = self.waiting
+            self.waiting = covered[count:]
+            del covered[count:]
             for request in covered:
                 (<Operation>request).is_synced = True
                 (<Operation>request).covered()

@@ -2,6 +2,11 @@
 #
 # Ids are chosen so that no two operations share a slot of the table: a lookup is one index and one comparison.
 
+from heapq import heappop, heappush
+
+from cpython.list cimport PyList_GET_ITEM
+from cpython.object cimport PyObject
+
 from dynafast._ext.codec cimport put_raw
 
 cdef enum:
@@ -12,6 +17,11 @@ def _rid(Operation request):
     return request.rid
 
 
+cdef inline PyObject *_in_slot(Pending pending, uint64_t rid) noexcept:
+    """Return the operation that has the slot of an id, or None, without a reference of its own."""
+    return PyList_GET_ITEM(pending.slots, rid & pending.mask)
+
+
 cdef class Pending:
     """A table of operations. It grows with them, and `PENDING_MAX` of the coordinator bounds those."""
 
@@ -19,11 +29,11 @@ cdef class Pending:
         self.slots = [None] * SLOTS_FIRST
         self.mask = SLOTS_FIRST - 1
         self.next_rid = 1
-        self.wheel = {}
+        self.wheel, self.buckets = {}, []
 
     cdef uint64_t new_rid(self) noexcept:
         """Return an id that was never used, and whose slot is free."""
-        while self.slots[self.next_rid & self.mask] is not None:
+        while _in_slot(self, self.next_rid) != <PyObject *>None:
             self.next_rid += 1
         self.next_rid += 1
         return self.next_rid - 1
@@ -50,15 +60,17 @@ cdef class Pending:
 
     cdef Operation get(self, uint64_t rid):
         """Return the operation with this id, or None if it has ended."""
-        cdef Operation request = <Operation>self.slots[rid & self.mask]
-        return request if request is not None and request.rid == rid else None
+        cdef Operation request = <Operation>_in_slot(self, rid)
+        if request is None or request.rid != rid:
+            return None
+        return request
 
     cdef bint has(self, Operation request) noexcept:
-        return self.slots[request.rid & self.mask] is request
+        return _in_slot(self, request.rid) == <PyObject *>request
 
     cdef int remove(self, Operation request) except -1:
         """End an operation, if it is in flight."""
-        if self.slots[request.rid & self.mask] is request:
+        if _in_slot(self, request.rid) == <PyObject *>request:
             self.slots[request.rid & self.mask] = None
             self.count -= 1
         return 0
@@ -75,6 +87,7 @@ cdef class Pending:
             self.last_bucket = bucket
             if self.last_rids is None:
                 self.last_rids = self.wheel[bucket] = Buffer()
+                heappush(self.buckets, bucket)
         return put_raw(self.last_rids, &request.rid, sizeof(uint64_t))
 
     cdef int expire(self, int64_t now_ns) except -1:
@@ -83,7 +96,10 @@ cdef class Pending:
         cdef Buffer rids
         cdef Operation request
         cdef Py_ssize_t i
-        for due in sorted([b for b in self.wheel if b <= bucket]):
+        cdef list passed = []
+        while self.buckets and <int64_t>self.buckets[0] <= bucket:
+            passed.append(heappop(self.buckets))
+        for due in passed:
             rids = self.wheel.pop(due)
             self.last_rids = None           # it may be the buffer that has just left the wheel
             for i in range(rids.size // <Py_ssize_t>sizeof(uint64_t)):

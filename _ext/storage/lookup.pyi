@@ -1,6 +1,7 @@
 from collections.abc import Callable
 from typing import Any, final
 
+from dynafast._ext.staging import StagedWrites
 from dynafast.storage.interface import Place
 
 __all__ = ["Lookup"]
@@ -10,9 +11,7 @@ class Lookup:
     get: Callable[[bytes], Any]
     key_may_exist: Callable[..., Any]
     starved: bool
-    def __init__(
-        self, staged: dict[bytes, bytes], on_disk: Place, failed: Callable[[Exception], Exception]
-    ) -> None: ...
+    def __init__(self, staged: StagedWrites, on_disk: Place, failed: Callable[[Exception], Exception]) -> None: ...
     @property
     def lookups(self) -> int: ...
     @property

@@ -16,14 +16,15 @@ as long as these overlap (`Lookup.prolong`). On a fast disk they then get every 
 memory would seldom find it, and would take a third of the loop's time.
 """
 
-from dynafast._ext.checksum import unseal
-
 from libc.stdint cimport int64_t, uint64_t
 from libc.stdlib cimport strtoll
 from libc.string cimport strchr
 from posix.fcntl cimport O_CLOEXEC, O_RDONLY, open
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
 from posix.unistd cimport close, pread
+
+from dynafast._ext.checksum cimport unseal
+from dynafast._ext.staging cimport StagedWrites
 
 
 cdef extern from "<sys/resource.h>" nogil:
@@ -65,8 +66,6 @@ cdef enum:
 
 __all__ = ["Lookup"]
 
-cdef object _unseal = unseal
-
 
 cdef inline int64_t _time_ns(int clock) noexcept:
     cdef timespec at
@@ -104,7 +103,7 @@ cdef class Lookup:
     cdef readonly uint64_t lookups, waited, deferred
     cdef readonly int64_t wait_ns
     cdef public bint starved
-    cdef dict staged
+    cdef StagedWrites staged
     cdef object on_disk, failed
     cdef int64_t short_until, long_until    # when each budget has recovered
     cdef int64_t watch_until
@@ -129,7 +128,7 @@ cdef class Lookup:
         if self.schedstat >= 0:
             close(self.schedstat)
 
-    def __init__(self, dict staged not None, on_disk, failed):
+    def __init__(self, StagedWrites staged not None, on_disk, failed):
         self.staged = staged
         self.on_disk = on_disk
         self.failed = failed
@@ -137,10 +136,10 @@ cdef class Lookup:
     def peek(self, bytes key not None):
         """See `Store`."""
         cdef int64_t begun, ended
-        if self.staged:
+        if self.staged.count:
             stored = self.staged.get(key)
             if stored is not None:
-                return _unseal(key, stored)
+                return unseal(key, stored)
         begun = _time_ns(CLOCK_MONOTONIC)
         if begun < self.watch_until:
             if begun < max(self.short_until, self.long_until, self.overlap_until):
@@ -156,7 +155,7 @@ cdef class Lookup:
         ended = _time_ns(CLOCK_MONOTONIC)
         if ended - begun > CACHED_NS:
             self.charge(begun, ended)
-        return None if stored is None else _unseal(key, stored)
+        return None if stored is None else unseal(key, stored)
 
     @property
     def is_slow(self):
@@ -209,7 +208,7 @@ cdef class Lookup:
         except Exception as error:
             raise self.failed(error) from error
         if stored:                          # no object is empty; RocksDB returns b"" if an index block is not cached
-            return _unseal(key, stored)
+            return unseal(key, stored)
         return self.on_disk if perhaps else None
 
     cdef void sample(self, int64_t now) noexcept:

@@ -3,16 +3,16 @@ from collections.abc import Callable
 from rocksdict import ColumnFamily, Rdict, WriteBatch
 from typing_extensions import disjoint_base
 
-from dynafast._ext.storage.syncer import WalSyncer
+from dynafast._ext.staging import StagedWrites
 from dynafast.storage.interface import Family, Journal
 
-__all__ = ["Committer", "StoreSyncer"]
+__all__ = ["Committer"]
 
 @disjoint_base
 class Committer:
     sequence: int
     accepted_bytes: int
-    staged: dict[bytes, bytes]
+    staged: StagedWrites
     journal: Journal | None
     _database: Rdict
     _handles: dict[Family, ColumnFamily]
@@ -25,13 +25,3 @@ class Committer:
     def _submit(
         self, add_more: Callable[[WriteBatch], int] | None, *, frees_space: bool = False, can_wait: bool = False
     ) -> int: ...
-
-@disjoint_base
-class StoreSyncer:
-    def __init__(self, store: Committer, logs: WalSyncer) -> None: ...
-    @property
-    def done(self) -> int: ...
-    def begin(self) -> None: ...
-    def accepted(self) -> None: ...
-    def end(self) -> int: ...
-    def close(self) -> None: ...

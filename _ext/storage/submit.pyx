@@ -3,22 +3,22 @@
 A node that is not busy does both once for every put. So the usual commit and its fsync run no Python.
 """
 
-from rocksdict import WriteBatch
+from rocksdict import Rdict, WriteBatch
 
 from dynafast.errors import StoreError
 from dynafast.storage.interface import Family
 
 from cpython.bytes cimport PyBytes_GET_SIZE
 from cpython.ref cimport Py_INCREF
-from libc.stdint cimport uint64_t
 
 from dynafast._ext.checksum cimport SEAL_BYTES
 
-__all__ = ["Committer", "StoreSyncer"]
+__all__ = ["Committer"]
 
 cdef object _OBJECTS = Family.OBJECTS
 cdef object _MERKLE = Family.MERKLE
 cdef object _WriteBatch = WriteBatch
+cdef object _put = WriteBatch.put, _set_family = WriteBatch.set_default_column_family, _write = Rdict.write
 
 
 cdef class Committer:
@@ -31,21 +31,31 @@ cdef class Committer:
     - ``_is_findable()`` is called if a sync has raised a doubt. It returns whether a restart would find the writes.
 
     Attributes:
-        sequence, staged, journal: see `Store`.
+        staged: see `Store`.
         accepted_bytes: the bytes of all keys and values written since the store was opened.
     """
 
-    cdef public uint64_t sequence, accepted_bytes
-    cdef readonly dict staged
-    cdef public object journal
-    cdef public object _database        # the `rocksdict.Rdict`
-    cdef public dict _handles           # of its column families; empty while it is closed
-    cdef public uint64_t _allowed       # `accepted_bytes` at which the free space is checked again
-    cdef uint64_t synced_bytes          # how many of them are durable
-    cdef object sync_error              # no later sync can make up for one that has failed
-
     def __cinit__(self):
-        self.staged, self._handles = {}, {}
+        self.staged, self._handles = StagedWrites(), {}
+
+    @property
+    def sequence(self):
+        """See `Store`."""
+        return self.staged.sequence
+
+    @sequence.setter
+    def sequence(self, uint64_t number):
+        self.staged.sequence = number
+
+    @property
+    def journal(self):
+        """See `Store`."""
+        return self._journal
+
+    @journal.setter
+    def journal(self, journal):
+        self.next_entry, self.entry_accepted = (None, None) if journal is None else (journal.entry, journal.accepted)
+        self._journal = journal
 
     @property
     def unsynced_bytes(self):
@@ -54,14 +64,14 @@ cdef class Committer:
 
     def commit(self):
         """See `Store`."""
-        if not self.staged:
+        if not self.staged.count:
             return
         try:
             self.submit(None, False, False)
         except BaseException:
             self.staged.clear()
-            if self.journal is not None:
-                self.journal.refused()
+            if self._journal is not None:
+                self._journal.refused()
             raise
 
     def _submit(self, add_more, *, bint frees_space=False, bint can_wait=False):
@@ -70,10 +80,13 @@ cdef class Committer:
         *add_more* adds further writes to the `WriteBatch` that it is given, and returns their bytes; or it is None.
         """
         self.submit(add_more, frees_space, can_wait)
-        return self.sequence
+        return self.staged.sequence
 
-    cpdef _finish_sync(self, sync, uint64_t covered_bytes):
+    def _finish_sync(self, sync, uint64_t covered_bytes):
         """Call *sync*, after which at least *covered_bytes* are durable, and return its result. Raises StoreError."""
+        return self.finish_sync(sync, covered_bytes)
+
+    cdef object finish_sync(self, object sync, uint64_t covered_bytes):
         if self.sync_error is not None:
             raise StoreError(f"an earlier sync failed: {self.sync_error}") from self.sync_error
         try:
@@ -93,83 +106,40 @@ cdef class Committer:
         if not self._handles or self.accepted_bytes >= self._allowed:
             is_full = self._admit(frees_space=frees_space, can_wait=can_wait)
         self.accepted_bytes += self.write_batch(add_more)
-        self.sequence += 1
+        self.staged.sequence += 1
         if is_full:
             self._withheld()
         return 0
 
     cdef Py_ssize_t write_batch(self, object add_more) except -1:
         """Write one batch, and empty `staged`. Return the bytes of its keys and values, without checksums."""
-        cdef dict staged = self.staged, handles = self._handles
-        cdef object journal = self.journal
+        cdef StagedWrites staged = self.staged
         cdef Py_ssize_t i, size = 0
-        cdef tuple entry
+        cdef tuple entry = None
         cdef bytes key, sealed
         changes = _WriteBatch(True)         # raw mode
-        if len(staged) == 1:
-            for key, sealed in staged.items():
-                changes.put(key, sealed, handles[_OBJECTS])
-                size = _size(key, sealed)
-        else:
-            changes.set_default_column_family(handles[_OBJECTS])    # cheaper than to name it for each write
-            put = changes.put
-            for key in sorted(staged):      # neighbors share their path through the memtable, and its cache lines
-                sealed = staged[key]
-                put(key, sealed)
-                size += _size(key, sealed)
+        _set_family(changes, self._handles[_OBJECTS])       # cheaper than to name it for each write
+        for i in range(staged.count):
+            key, sealed = <bytes>staged.writes[i].key, <bytes>staged.writes[i].sealed
+            _put(changes, key, sealed)
+            size += _size(key, sealed)
         if add_more is not None:
             size += add_more(changes)
-        entry = None if journal is None else journal.entry()
+        if self._journal is not None:
+            entry = self.next_entry()
         for i in range(0, 0 if entry is None else len(entry), 2):
             key, sealed = entry[i], entry[i + 1]
-            changes.put(key, sealed, handles[_MERKLE])
+            _put(changes, key, sealed, self._handles[_MERKLE])
             size += _size(key, sealed)
         try:
-            self._database.write(changes)
+            _write(self._database, changes)
         except Exception as error:
             raise self._refused(error) from error
         if entry is not None:
-            journal.accepted()
+            self.entry_accepted()
         staged.clear()
         return size
 
 
 cdef inline Py_ssize_t _size(bytes key, bytes sealed) noexcept:
     return PyBytes_GET_SIZE(key) + PyBytes_GET_SIZE(sealed) - SEAL_BYTES
-
-
-cdef class StoreSyncer:
-    """A `Syncer` that syncs *store* through the thread of its `WalSyncer`, *logs*."""
-
-    cdef Committer store
-    cdef object logs
-    cdef uint64_t covered_bytes         # by the sync in flight, at least
-    cdef object covered                 # what `end` has returned last
-    cdef readonly int done
-
-    def __init__(self, Committer store not None, logs not None):
-        self.store, self.logs, self.done = store, logs, logs.done
-        self.covered = 0
-        logs.start()                    # the thread also watches the logs of an idle store
-
-    def begin(self):
-        """See `Syncer`."""
-        self.covered_bytes = self.store.accepted_bytes
-        self.logs.accepted(self.store.sequence)
-        self.logs.begin()
-
-    def accepted(self):
-        """See `Syncer`."""
-        self.logs.accepted(self.store.sequence)
-
-    def end(self):
-        """See `Syncer`."""
-        if self.logs.in_doubt and not self.store._is_findable():
-            self.store._finish_sync(self.logs.end, self.store.synced_bytes)     # this sync covers nothing new
-        else:
-            self.covered = self.store._finish_sync(self.logs.end, self.covered_bytes)
-        return self.covered
-
-    def close(self):
-        """See `Syncer`."""
-        self.logs.stop()

@@ -35,6 +35,8 @@ from libc.stdio cimport snprintf
 from libc.stdlib cimport free, realloc, strtoull
 from libc.string cimport strcmp, strcpy, strerror, strncmp
 
+cimport cython
+
 
 cdef extern from *:
     enum:
@@ -177,7 +179,7 @@ cdef enum:
 
 JOIN_S = 60.0                       # an fdatasync that takes longer does not keep the process from ending
 
-__all__ = ["WalSyncer"]
+__all__ = ["StoreSyncer", "WalSyncer"]
 
 
 cdef struct Log:
@@ -445,6 +447,7 @@ cdef void *_run(void *argument) noexcept nogil:
             _turn(shared, _look)
 
 
+@cython.final
 cdef class WalSyncer:
     """Syncs the logs in a folder: in the caller's thread (`sync`), or in a thread of its own (`begin` and `end`).
 
@@ -509,6 +512,9 @@ cdef class WalSyncer:
     @property
     def in_doubt(self):
         """Whether the owner must check that a restart would find what was synced: there is a doubt, or a suspension."""
+        return self.has_doubt()
+
+    cdef bint has_doubt(self) noexcept:
         return self.suspended or atomic_load(&self.shared.logs.doubt, ACQUIRE) != NO_DOUBT
 
     def take_doubt(self):
@@ -527,11 +533,11 @@ cdef class WalSyncer:
             self.postponed = False
             self.begin()
 
-    def accepted(self, int64_t number):
+    cpdef accepted(self, int64_t number):
         """Set the number of the last change that was written to the logs: a sync that begins later covers it."""
         atomic_store(&self.shared.accepted, number, RELEASE)
 
-    def begin(self):
+    cpdef begin(self):
         """Let the thread make a sync; start the thread the first time."""
         self.start()
         if self.suspended:
@@ -581,7 +587,7 @@ cdef class WalSyncer:
             raise StoreError(f"cannot {self.shared.logs.what.decode()}: {strerror(self.shared.logs.error).decode()}")
         return 0
 
-    def start(self):
+    cpdef start(self):
         """Start the thread, unless it runs. It blocks all signals: other threads take those of the process."""
         cdef sigset_t all_signals, before
         cdef int error
@@ -605,3 +611,6 @@ cdef class WalSyncer:
             if fd >= 0:
                 c_close(fd)
         self.shared.logs.folder = self.shared.logs.watch = self.shared.done = -1
+
+
+include "syncer_store.pxi"

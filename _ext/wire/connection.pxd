@@ -164,10 +164,12 @@ cdef class Handler(MemoryBudget):
         self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
         const Options *options,
     ) except -1
-    cdef int fetch(self, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest) except -1
+    cdef int fetch(
+        self, Connection conn, uint64_t id, const uint8_t *key, Py_ssize_t size, bint has_digest, uint64_t digest
+    ) except -1
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record,
-        uint64_t replaced,
+        self, Connection conn, uint64_t id, const uint8_t *key, Py_ssize_t size, uint64_t target, int flags,
+        uint64_t epoch, bytes record, uint64_t replaced,
     ) except -1
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1
@@ -180,7 +182,7 @@ cdef class Handler(MemoryBudget):
     # What the compiled part of the shell asks.
     cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1      # tells the time, before anything else
     cdef int sent(self, int64_t now_ns) noexcept    # tells that all responses so far were sent
-    cdef list dirtied(self)         # connections that got output, or are to be closed, since the last call
+    cdef list dirtied(self)         # connections that got output, or are to be closed, since the last call; or None
     cdef bint awaits_sync(self) noexcept
     cdef bint wants_reads(self) noexcept
     cdef bint awaits_gap(self) noexcept
@@ -244,6 +246,7 @@ cdef class Connection(MemoryAccount):
     cdef public int level           # what the caller may do: 0 to `MAY_ALL`
     cdef public bytes prefix        # the caller may use only keys that begin with this; None: all keys
     cdef public object filter       # the shell's TLS for this connection; None: it is plain
+    cdef object channel             # the reactor's end of this connection; None: it has none, or that has ended
     cdef public object caller       # the `Pass` of the certificate at the other end; None: the connection is plain
     cdef readonly Origin origin
     cdef int feed_raw(self, const uint8_t *data, Py_ssize_t size) except -1
@@ -261,6 +264,7 @@ cdef class Connection(MemoryAccount):
     cdef int found(self, uint64_t id, Outcome outcome, bint large) except -1
     cdef int written(self, uint64_t id, Outcome outcome, bint large) except -1
     cdef int changed(self, uint64_t id, Outcome outcome, bint large) except -1
+    cdef int ran(self, uint64_t id, object replies, uint64_t version, uint64_t expiry, uint64_t time) except -1
     cdef int relayed(self, uint64_t id, int op, uint64_t fields, Cursor *rest) except -1
     cdef int refuse(self, uint64_t id, object code, object message, object details) except -1
     cdef int _respond(self, uint64_t id, int fields, int op, Outcome outcome, bint large) except -1

@@ -17,10 +17,13 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 
 from dynafast._ext.codec cimport (
     ARRAY,
+    HEAD_MAX,
+    UINT,
     close_frame,
     decode_item,
     emit_message,
     encode_item,
+    head_at,
     open_frame,
     put_head,
     put_raw,
@@ -29,6 +32,7 @@ from dynafast._ext.codec cimport (
     read_bytes,
     read_expect,
     read_uint,
+    reserve,
 )
 
 cdef enum:
@@ -259,10 +263,12 @@ cdef class Connection(MemoryAccount):
     # ---- output
 
     cdef Py_ssize_t begin_message(self, int fields, int op, uint64_t id) except -1:
-        cdef Py_ssize_t start = open_frame(self.out)
-        put_head(self.out, ARRAY, fields)
-        put_uint(self.out, op)
-        put_uint(self.out, id)
+        """Open a frame in the output, and write a message up to its id. Return what `close_frame` needs."""
+        cdef Buffer out = self.out
+        cdef Py_ssize_t start = out.size
+        reserve(out, LENGTH_SIZE + 3 * HEAD_MAX)
+        cdef uint8_t *to = head_at(out.data + start + LENGTH_SIZE, ARRAY, fields)
+        out.size = head_at(head_at(to, UINT, op), UINT, id) - out.data
         return start
 
     cdef int end_request(self, Py_ssize_t start) except -1:
@@ -344,6 +350,11 @@ cdef class Connection(MemoryAccount):
     cdef int changed(self, uint64_t id, Outcome outcome, bint large) except -1:
         """Respond to a request about an atomic key; *large* as for `found`."""
         return self._respond(id, 3, OK, outcome, large)
+
+    cdef int ran(self, uint64_t id, object replies, uint64_t version, uint64_t expiry, uint64_t time) except -1:
+        """Respond to a change that has run Redis commands. *version* and *expiry* are those of the key afterwards."""
+        self.reply(id, [replies, version, expiry, time])
+        return 0
 
     cdef int relayed(self, uint64_t id, int op, uint64_t fields, Cursor *rest) except -1:
         """Pass on the response of another coordinator: FOUND, WRITTEN or ERROR; *rest* has its fields after the id."""

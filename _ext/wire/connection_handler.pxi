@@ -29,12 +29,14 @@ cdef class Handler(MemoryBudget):
     ) except -1:
         raise NotImplementedError
 
-    cdef int fetch(self, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest) except -1:
+    cdef int fetch(
+        self, Connection conn, uint64_t id, const uint8_t *key, Py_ssize_t size, bint has_digest, uint64_t digest
+    ) except -1:
         raise NotImplementedError
 
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record,
-        uint64_t replaced,
+        self, Connection conn, uint64_t id, const uint8_t *key, Py_ssize_t size, uint64_t target, int flags,
+        uint64_t epoch, bytes record, uint64_t replaced,
     ) except -1:
         raise NotImplementedError
 

@@ -85,7 +85,7 @@ cdef bint _parse_fetch(Connection conn, Cursor *c, uint64_t id, Problem *why) ex
     if (not has_digest and not read_null(c)) or c.at != c.end:
         return _bad(why, b"FETCH must be [16, id, key, digest or null]")
     if _admit(conn, id):
-        conn.handler.fetch(conn, id, _copy(key, size), has_digest, digest)
+        conn.handler.fetch(conn, id, key, size, has_digest, digest)
     return True
 
 
@@ -105,8 +105,7 @@ cdef bint _parse_store(Connection conn, Cursor *c, uint64_t id, Problem *why) ex
         return _bad(why, b"STORE must be [17, id, key, target or null, flags, round, record]")
     if _admit(conn, id):
         conn.handler.store(
-            conn, id, _copy(key, size),
-            0 if target == NULL else load_be(target, NODE_ID_SIZE), flags, epoch,
+            conn, id, key, size, 0 if target == NULL else load_be(target, NODE_ID_SIZE), flags, epoch,
             _copy(c.at, c.end - c.at), replaced=0,
         )
     return True
@@ -122,7 +121,7 @@ cdef bint _parse_replace(Connection conn, Cursor *c, uint64_t id, Problem *why) 
     if not (read_uint(c, &digest) and _read_small(c, 0, REPORT | DURABLE, &flags) and read_uint(c, &epoch)):
         return _bad(why, b"REPLACE must be [53, id, key, digest, flags, round, record]")
     if _admit(conn, id):
-        conn.handler.store(conn, id, _copy(key, size), 0, flags, epoch, _copy(c.at, c.end - c.at), replaced=digest)
+        conn.handler.store(conn, id, key, size, 0, flags, epoch, _copy(c.at, c.end - c.at), replaced=digest)
     return True
 
 

@@ -2,6 +2,8 @@
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 
+cimport cython
+
 from dynafast._ext.codec cimport Buffer, put_raw
 from dynafast._ext.wire.connection cimport Connection, Handler
 
@@ -22,6 +24,7 @@ cdef class Listener(Watched):
 
 cdef class SyncEnd(Watched):
     """A descriptor that is readable once a sync has ended."""
+    cdef object end
     cdef object done
 
 
@@ -50,10 +53,11 @@ cdef class Channel(Watched):
     cdef int end(self) except -1
 
 
+@cython.final
 cdef class Reactor:
     cdef Handler handler
     cdef int epoll
-    cdef object syncer
+    cdef object begin_sync, extend_sync     # the syncer's `begin` and `accepted`: a wake-up looks up no names
     cdef bint syncing               # a sync is in flight
     cdef int64_t held_ns            # since when a sync or reads are wanted and put off; 0: they are not
     cdef uint8_t *input             # owned; freed in __dealloc__
@@ -71,12 +75,13 @@ cdef class Reactor:
     cdef bint interrupted           # the last turn has ended at its time limit, so the next one follows at once
     cdef int64_t gap_ns             # when the present gap has begun; 0: there is none
     cdef object throttle
-    cdef bint throttled             # whether it limits writes in this wake-up
-    cdef object delayed             # deque of the channels that it delays, the next one to be read first
+    cdef bint throttled             # whether it limits writes; that changes only between turns
+    cdef list delayed               # the channels that it delays, the next one to be read first
     cdef list ended                 # channels closed in this wake-up, kept alive: its events may still point to them
     cdef bint latest_first          # whether this wake-up handles its last events first; changes each time
     cdef int64_t now_ns
     cdef public bint patient        # whether `turn` may take its time
+    cpdef int sync(self) except -1
     cdef int watch(self, Watched what, uint32_t events) except -1
     cdef int tell_time(self) except -1
     cdef int next_round(self) except -1

@@ -19,12 +19,12 @@ it also delays the next read of a connection that has written (`dynafast.storage
 Owns the sockets given to `add`. May not: look into the bytes, or touch a file.
 """
 
-from collections import deque
-
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from libc.errno cimport EAGAIN, ECONNABORTED, ECONNRESET, EINTR, EPIPE, errno
 from libc.string cimport strerror
+
+cimport cython
 
 from dynafast._ext.wire.connection cimport LINK, PEER, RequestBudget
 
@@ -160,7 +160,7 @@ cdef class SyncEnd(Watched):
 
     cdef int ready(self, uint32_t events) except -1:
         self.home.syncing = False
-        self.done(self.home.syncer.end())
+        self.done(self.end())
         return 0
 
 
@@ -326,10 +326,12 @@ cdef class Channel(Watched):
         self.rest = None
         self.home.ended.append(self)
         del self.home.channels[self.connection]
+        self.connection.channel = None
         self.connection.drop()
         return 0
 
 
+@cython.final
 cdef class Reactor:
     """All connections of a node.
 
@@ -363,12 +365,12 @@ cdef class Reactor:
         self.handler = handler
         self.most = most
         self.reserved = reserved
-        self.syncer = syncer
+        self.begin_sync, self.extend_sync = syncer.begin, syncer.accepted
         self.read = read
         self.run_slice = run_slice
         self.gap_ms = gap_ms
         self.throttle = throttle
-        self.delayed = deque()
+        self.delayed = []
         self.patient = True
         self.channels = {}
         self.listeners = []
@@ -380,7 +382,7 @@ cdef class Reactor:
         if self.epoll < 0:
             raise _os_error("epoll_create1")
         sync_end.fd = syncer.done
-        sync_end.done = synced
+        sync_end.end, sync_end.done = syncer.end, synced
         self.sync_end = sync_end
         self.watch(sync_end, EPOLLIN)
         read_end.fd = read_fd
@@ -421,7 +423,7 @@ cdef class Reactor:
         channel.connection = connection
         channel.read_ns = channel.sent_ns = _time_ns(CLOCK_BOOTTIME)
         self.watch(channel, EPOLLIN)
-        self.channels[connection] = channel
+        self.channels[connection] = connection.channel = channel
 
     def turn(self, int64_t limit_ns, int patience_ms):
         """Handle events until none has come for *patience_ms* or *limit_ns* is over; return whether it went quiet.
@@ -437,6 +439,7 @@ cdef class Reactor:
         cdef int64_t begun = _time_ns(CLOCK_BOOTTIME)
         cdef Watched what
         self.interrupted = False
+        self.throttled = self.throttle.rate
         while True:
             if self.held_ns:                # a mere look: releasing the GIL would wake threads that seldom get it
                 count = epoll_wait(self.epoll, events, EVENTS, 0)
@@ -462,7 +465,6 @@ cdef class Reactor:
                 continue
             wait_ms = 0
             self.tell_time()
-            self.throttled = self.throttle.rate
             if self.delayed:
                 self.end_delays(self.now_ns)
             held = self.handler.held
@@ -477,7 +479,8 @@ cdef class Reactor:
             self.next_round()
             self.end_gap()
             self.send_all()
-            self.ended.clear()
+            if self.ended:
+                self.ended.clear()
             if self.now_ns - begun >= (limit_ns if self.patient else min(limit_ns, HURRY_NS)):
                 self.hand_over()
                 self.interrupted = True
@@ -504,15 +507,15 @@ cdef class Reactor:
 
     def push(self, Connection connection not None):
         """Send what the filter of *connection* has produced outside of `turn`. Call `pump` next."""
-        cdef Channel channel = self.channels.get(connection)
-        if channel is not None:
-            channel.push()
+        if connection.channel is not None:
+            (<Channel>connection.channel).push()
 
-    def sync(self):
+    cpdef int sync(self) except -1:
         """Begin a sync, unless one is in flight."""
         if not self.syncing:
             self.syncing = True
-            self.syncer.begin()
+            self.begin_sync()
+        return 0
 
     def check(self, int64_t stalled_ns):
         """Give up connections that have been stalled for more than *stalled_ns* (`dynafast.shell.stalling`).
@@ -585,28 +588,24 @@ cdef class Reactor:
         cdef list dirty
         cdef Channel channel
         cdef int64_t now_ns
-        while True:
-            dirty = self.handler.dirtied()
-            if dirty:
-                for connection in dirty:
-                    channel = self.channels.get(connection)
-                    if channel is not None:
-                        channel.push()
-                continue
-            now_ns = _time_ns(CLOCK_BOOTTIME)
-            self.handler.sent(now_ns)
-            break
+        while (dirty := self.handler.dirtied()) is not None:
+            for connection in dirty:
+                channel = <Channel>(<Connection>connection).channel
+                if channel is not None:
+                    channel.push()
+        now_ns = _time_ns(CLOCK_BOOTTIME)
+        self.handler.sent(now_ns)
         if self.gap_ns == 0 and self.handler.awaits_gap():
             self.gap_ns = now_ns
         if self.syncing:
-            self.syncer.accepted()          # if the sync has not really begun yet, it covers the new writes too
+            self.extend_sync()              # if the sync has not really begun yet, it covers the new writes too
         return 0
 
     cdef int end_delays(self, int64_t now_ns) except -1:
         """Read the connections again whose delay is over."""
         cdef Channel channel
         while self.delayed and (<Channel>self.delayed[0]).delayed_ns <= now_ns:
-            channel = self.delayed.popleft()
+            channel = self.delayed.pop(0)
             channel.delayed_ns = 0
             if channel.fd >= 0:
                 channel.connection.touch()  # `push` watches for input again

@@ -366,9 +366,12 @@ cdef class RespConnection(Connection):
         if isinstance(result, dict):
             return self.continue_command(id, self.node.listed(result))
         replies, version, _, time = result
-        self.time = max(self.time, <uint64_t>time)
+        self.ran(id, replies, version, 0, time)
+
+    cdef int ran(self, uint64_t id, object replies, uint64_t version, uint64_t expiry, uint64_t time) except -1:
+        self.time = max(self.time, time)
         self.settle()
-        _respond(self, id, replies, version)
+        return _respond(self, id, replies, version)
 
     cdef int found(self, uint64_t id, Outcome outcome, bint large) except -1:
         cdef const Version *newest

@@ -114,9 +114,9 @@ cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
         overtakable = _send_put(conn, slot, key, _word(conn, 2), None, 0, overwrite=True, touch=False)
     else:
         if count > 2:
-            operation = [direct.operation]
+            operation = [direct.operation] * (count - 1)
             for i in range(2, count):
-                operation.append(_word(conn, i))
+                operation[i - 1] = _word(conn, i)
             operations = [operation]
         request = _request(key, operations, conn.atomic, direct.reads)
         _keep(conn, slot, request)

@@ -30,7 +30,7 @@ ALTERNATIVE = "use the port of 'dynafast serve --redis', or database 1 of this p
 
 @cython.final
 @cython.no_gc                       # nothing that it refers to can refer to it
-@cython.freelist(64)
+@cython.freelist(256)
 cdef class KeyRequest:
     """Operations on one key that are in flight."""
 
@@ -297,7 +297,7 @@ cdef int _on_relayed_value(RespConnection conn, uint64_t id, Cursor *c) except -
     )
 
 
-cdef int _respond(RespConnection conn, uint64_t id, list replies, object version) except -1:
+cdef int _respond(RespConnection conn, uint64_t id, list replies, uint64_t version) except -1:
     """Hand the replies of a request's operations to its command. Returns 0."""
     cdef Py_ssize_t slot = <Py_ssize_t>(id & SLOT_MASK)
     if conn.kinds[slot] == STEPS:

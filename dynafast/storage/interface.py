@@ -119,6 +119,16 @@ class Journal(Protocol):
         """A `commit` has failed, and the staged writes are dropped."""
 
 
+class Staged(Protocol):
+    """A `dynafast._ext.staging.StagedWrites`, which compiled code uses directly."""
+
+    def __len__(self) -> int:
+        """Return the number of staged writes."""
+
+    def __setitem__(self, key: bytes, sealed: bytes, /) -> None:
+        """Stage a write."""
+
+
 class Store(Protocol):
     """The store of one node. Only `sync` and `get_many` may be called from other threads than the owner's.
 
@@ -131,7 +141,7 @@ class Store(Protocol):
         corrupt_files: the files in which a read or a compaction has found corruption since the store was opened.
         staged: object key -> sealed value (`dynafast._ext.checksum`). The owner may add writes here. The next `commit`
             puts them into `Family.OBJECTS`, or the next other change does so before it. Reads see them at once. It
-            costs much less to accept many writes together than one by one. The dict stays the same while the store is
+            costs much less to accept many writes together than one by one. The map stays the same while the store is
             open.
         journal: the owner's `Journal`, or None. With an entry, even the `write` of an empty batch is a change.
 
@@ -142,8 +152,11 @@ class Store(Protocol):
     was_clean: bool
     sequence: int
     corrupt_files: list[CorruptFile]
-    staged: dict[bytes, bytes]
     journal: Journal | None
+
+    @property
+    def staged(self) -> Staged:
+        """See the attributes."""
 
     @property
     def full(self) -> bool:

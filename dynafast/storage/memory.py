@@ -8,6 +8,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
 
 from dynafast._ext.checksum import SEAL_SIZE, seal, try_unseal, unseal
+from dynafast._ext.staging import StagedWrites
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import (
     SCAN_COUNT_MAX,
@@ -42,7 +43,7 @@ class MemoryStore:
         self.corrupt_files: list[CorruptFile] = []
         self._size = 0  # bytes of keys and sealed values
         self._accepted_bytes = self._synced_bytes = 0
-        self.staged: dict[bytes, bytes] = {}
+        self.staged = StagedWrites()
         self._undo: list[list[_Change]] = []  # for each change that is not synced: the entries before it
         self.reopen()
 
@@ -69,6 +70,15 @@ class MemoryStore:
         self.staged.clear()
         self._accepted_bytes = self._synced_bytes
         self.reopen()
+
+    @property
+    def sequence(self) -> int:
+        """See `Store`."""
+        return self.staged.sequence
+
+    @sequence.setter
+    def sequence(self, number: int) -> None:
+        self.staged.sequence = number
 
     @property
     def unsynced_bytes(self) -> int:
@@ -112,8 +122,8 @@ class MemoryStore:
     def read(self, family: Family, key: bytes) -> bytes | None:
         """See `Store`."""
         self._check_open()
-        if family is Family.OBJECTS and key in self.staged:
-            return unseal(key, self.staged[key])
+        if family is Family.OBJECTS and (sealed := self.staged.get(key)) is not None:
+            return unseal(key, sealed)
         stored = self._stored[family].get(key)
         return None if stored is None else unseal(key, stored)
 

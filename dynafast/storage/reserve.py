@@ -45,13 +45,13 @@ class Reserve:
         self.size = 0
         self.short = False
         self.borrowed = 0
-        self._path = directory / FILE
+        self._directory, self._path = directory, directory / FILE
         self._max = RESERVE_MAX if disk is None else min(RESERVE_MAX, disk // DISK_SHARE)
 
     def free(self) -> int:
         """Return the free bytes of the disk, without the reserve."""
         try:
-            return shutil.disk_usage(self._path.parent).free
+            return shutil.disk_usage(self._directory).free
         except OSError:
             return 0
 

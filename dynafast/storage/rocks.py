@@ -15,9 +15,8 @@ from typing import Any
 
 from rocksdict import WriteBatch
 
-from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
+from dynafast._ext.checksum import seal, take_sealed, unseal, unseal_all
 from dynafast._ext.storage.lookup import Lookup
-from dynafast._ext.storage.submit import StoreSyncer
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.budget import Budget
@@ -39,9 +38,10 @@ from dynafast.storage.syncer import Syncer, ThreadSyncer
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
-    from dynafast._ext.storage.syncer import WalSyncer
+    from dynafast._ext.storage.syncer import StoreSyncer, WalSyncer
 
 RESERVE_S = 0.25  # between two looks at the disk's free space
+BACKLOG_BYTES = 64 * 1024  # of writes, after which the next tick looks at the backlog, however soon that is
 START_BYTES = 256 * 1024  # what a node may write however short of space it is: enough to start and to serve reads
 
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
@@ -70,7 +70,7 @@ class RocksStore(Database):
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
         self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)
-        self._ticked = -1  # `sequence` at the last `tick`
+        self._ticked = -1, 0, -1.0  # `sequence`, `accepted_bytes` and `_watched` at the last look at the backlog
         self._headroom = Headroom(self, self._blobs)
         self._reclaimer = Reclaimer(self, self._headroom, self.eraser, lambda: self.accepted_bytes)
         self._gauge = SpaceGauge(
@@ -113,8 +113,8 @@ class RocksStore(Database):
 
     def get(self, key: bytes) -> bytes | None:
         """See `Store`."""
-        if key in self.staged:
-            return unseal(key, self.staged[key])
+        if (sealed := self.staged.get(key)) is not None:
+            return unseal(key, sealed)
         begun = self._lookup.start_timing()
         try:
             stored = self._objects.get(key)
@@ -132,7 +132,7 @@ class RocksStore(Database):
             return [error] * len(keys)
         except Exception as error:  # noqa: BLE001 - one of the keys failed: read each by itself to see which
             return [self.failure(error)] if len(keys) == 1 else [self.get_many([key])[0] for key in keys]
-        return [None if stored is None else try_unseal(key, stored) for key, stored in zip(keys, found, strict=True)]
+        return unseal_all(keys, found)
 
     def put(self, key: bytes, value: bytes) -> int:
         """See `Store`."""
@@ -189,7 +189,9 @@ class RocksStore(Database):
         """Allow as many more bytes as the disk has room for. Return whether the write that is being submitted fits."""
         allowance = 0 if self._cramped else self._headroom.allowance()
         self._allowed, self._cramped = self.accepted_bytes + allowance, not allowance
-        return not self._cramped or self.accepted_bytes + sum(map(len, self.staged.values())) <= self._granted
+        if not self._cramped:
+            return True
+        return self.accepted_bytes + sum(len(sealed) for _, sealed in self.staged.items()) <= self._granted
 
     def _add(self, batch: Batch, changes: WriteBatch) -> int:
         """Add *batch* to *changes*; return the bytes of its keys and values."""
@@ -305,11 +307,18 @@ class RocksStore(Database):
             if self._guard.obstacle is not None:
                 return  # the rest may write to the directory
             self._watch_space()
-            if self._ticked != self.sequence or self.throttled:
-                self._ticked = self.sequence
+            if self._backlog_is_due():
+                self._ticked = self.sequence, self.accepted_bytes, self._watched
                 backlog = self.backlog()
                 self.throttle.adjust(backlog.pressure)
                 self._fit_indexes(backlog.size)
+
+    def _backlog_is_due(self) -> bool:
+        """Whether to ask RocksDB for its backlog. That is slow, and a few writes cannot change it much."""
+        sequence, accepted_bytes, watched = self._ticked
+        if self.throttled or self.accepted_bytes - accepted_bytes >= BACKLOG_BYTES:
+            return True
+        return sequence != self.sequence and watched != self._watched
 
     def _watch_space(self) -> None:
         """Keep up the reserve, and have the next write check the free space, which other programs change too."""

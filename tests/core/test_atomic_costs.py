@@ -6,6 +6,7 @@ import pytest
 
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
+from tests.core.cold import finish, turn_cold
 from tests.core.harness import MS, Cluster, Pipe
 from tests.core.stories import pause, run_ms
 
@@ -63,6 +64,50 @@ def test_a_single_voter_reads_a_cold_record_first() -> None:
     cluster.settle()
     member.store.cold = None
     assert add(cluster.client(0), b"key", 2)[2][0] == 2
+
+
+def waiting_for_the_disk() -> tuple[Cluster, Pipe]:
+    """Return a single node at which a read, two increments and another read wait for a counter that is 1."""
+    cluster = Cluster(1, cache_bytes=0)
+    client = cluster.client(0)
+    add(client, b"key", 1)
+    run_ms(cluster, 50)
+    turn_cold(cluster)
+    for id in range(900, 904):
+        fields = ("add", 1, id.to_bytes(16, "big")) if id in (901, 902) else ("get", None, None)
+        client.send([Op.CHANGE, id, b"key", *fields, {"timeout": 1000}])
+    assert client.answers() == []
+    return cluster, client
+
+
+def test_requests_of_a_single_voter_share_a_read_and_keep_their_order() -> None:
+    cluster, client = waiting_for_the_disk()
+    [member] = cluster.members
+    finish(member)
+    member.reading = True
+    run_ms(cluster, 100)
+    results = {response[1]: response[2][0] for response in client.answers()}
+    assert (results[900], results[901], results[902], len(results)) == (b"1", 2, 3, 4)
+    assert get(client, b"key")[2][0] == b"3"
+
+
+def test_a_single_voter_whose_disk_hangs_refuses_in_time_and_does_nothing_later() -> None:
+    cluster, client = waiting_for_the_disk()
+    run_ms(cluster, 1000)
+    assert [response[2] for response in client.answers()] == ["unavailable"] * 4
+    cluster.members[0].reading = True
+    run_ms(cluster, 100)
+    assert get(client, b"key")[2][0] == b"1"
+
+
+def test_a_single_voter_whose_read_fails_once_reads_again() -> None:
+    cluster, client = waiting_for_the_disk()
+    [member] = cluster.members
+    finish(member, [StoreError("input/output error")])
+    member.reading = True
+    run_ms(cluster, 100)
+    assert [response[0] for response in client.answers()] == [Op.OK] * 4
+    assert get(client, b"key")[2][0] == b"3"
 
 
 def test_a_single_voter_whose_disk_refuses_knows_that_nothing_was_done(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,7 +58,7 @@ def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> 
             or it does not tell whether the replaced value expires.
     """
     digests = replica.hot.digests
-    for key in sorted(keys - disk.staged.keys()) if digests.size and not disk.tampered else ():
+    for key in sorted(keys - set(disk.staged)) if digests.size and not disk.tampered else ():
         if (entry := digests.get(key)) is None:
             continue
         try:

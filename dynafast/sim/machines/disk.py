@@ -12,6 +12,7 @@ from random import Random
 from dynafast._ext.checksum import try_unseal, unseal
 from dynafast._ext.data.record import Record
 from dynafast._ext.keys import position_of
+from dynafast._ext.staging import StagedWrites
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import ON_DISK, Batch, CorruptFile, Family, Place, Until, object_key
 from dynafast.storage.memory import MemoryStore
@@ -268,7 +269,7 @@ class Disk(MemoryStore):
         twin.ever, twin._changed = set(self.ever), set()
         twin._stored = {family: dict(entries) for family, entries in self._stored.items()}
         twin._keys = {family: list(keys) for family, keys in self._keys.items()}
-        twin._synced_bytes, twin._undo, twin.staged = self._accepted_bytes, [], {}
+        twin._synced_bytes, twin._undo, twin.staged = self._accepted_bytes, [], StagedWrites()
         twin.corrupt_files, twin._beneath, twin._covered = list(self.corrupt_files), dict(self._beneath), []
         twin.sequence = twin._synced = 0
         twin._is_open = True

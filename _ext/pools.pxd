@@ -1,0 +1,3 @@
+"""See ``_ext/pools.pyx``."""
+
+cdef int pool(type cls) except -1
