@@ -5,7 +5,8 @@ the time that a read takes: there are as many threads as the event loop could se
 gets about 4, and a disk that takes 0.7 ms gets 28.
 
 Each handover makes a thread compete for the GIL, which costs more than a fast read. So keys gather while `THREADS` are
-busy, and a further thread joins only when they would keep it busy for `SHARE_S`.
+busy, and a further thread joins only when they would keep it busy for `SHARE_S`. A thread that finishes has the GIL
+anyway, so it takes the next keys by itself instead of waiting to be woken.
 """
 
 import os
@@ -52,8 +53,8 @@ cdef class ReaderPool:
     cdef object wanted              # queue of lists of keys; None ends a thread
     cdef object found               # deque of (keys, results or an exception, seconds that it took)
     cdef bint told                  # whether `done` is readable
-    cdef list gathered              # keys that no thread has yet
-    cdef Py_ssize_t shares          # lists that threads have, or `end` has not returned yet
+    cdef object gathered            # deque of the keys that no thread has yet
+    cdef Py_ssize_t working         # threads that have a list of keys, or are about to get one
     cdef double key_s               # a moving average of the time for one key
 
     def __init__(self, get_many, lookup=None):
@@ -63,7 +64,7 @@ cdef class ReaderPool:
         self.lookup = lookup
         self.wanted = SimpleQueue()
         self.found = deque()
-        self.gathered = []
+        self.gathered = deque()
         self.key_s = THREADS * REQUEST_S
         self.threads = []
 
@@ -85,7 +86,6 @@ cdef class ReaderPool:
             self.told = read(self.done, &bell, 1) != 1
         while self.found:
             keys, found, took_s = self.found.popleft()
-            self.shares -= 1
             self.busy -= len(keys)
             self.key_s += (took_s - len(keys) * self.key_s) / max(len(keys), READ_MAX)
             if isinstance(found, Exception):
@@ -116,20 +116,25 @@ cdef class ReaderPool:
             seconds = min(seconds, self.lookup.wait_ns / 1e9)
         return max(seconds, THREADS * REQUEST_S)
 
-    cdef int share_out(self) except -1:
-        if not self.gathered:
-            return 0
+    cdef list next_share(self):
+        """Take the keys for one more thread. The list is empty if they are to wait for a thread that is working."""
         cdef double read_s = self.read_s()
         cdef Py_ssize_t size = max(1, min(SHARE_KEYS, round(SHARE_S / read_s)))
         cdef Py_ssize_t depth = min(THREADS_MAX, round(read_s / REQUEST_S))
-        while self.gathered and self.shares < (THREADS if len(self.gathered) < size else depth):
-            self.wanted.put(self.gathered[:size])
-            del self.gathered[:size]
-            self.shares += 1
-            if len(self.threads) < self.shares:
+        cdef list keys = []
+        if self.working < (THREADS if len(self.gathered) < size else depth):
+            while self.gathered and len(keys) < size:
+                keys.append(self.gathered.popleft())
+            self.working += len(keys) > 0
+        return keys
+
+    cdef int share_out(self) except -1:
+        while self.gathered and (keys := self.next_share()):
+            self.wanted.put(keys)
+            if len(self.threads) < self.working:
                 thread = threading.Thread(target=self._run, name="read", daemon=True)
-                thread.start()
                 self.threads.append(thread)
+                thread.start()
         return 0
 
     def _run(self):
@@ -137,11 +142,18 @@ cdef class ReaderPool:
         with suppress(AttributeError, OSError):     # only Linux has this policy
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
         while (keys := self.wanted.get()) is not None:
-            begun = time.perf_counter()
-            try:
-                found = self.get_many(keys)
-            except Exception as error:      # `end` raises it in the thread of the core
-                found = error
-            self.found.append((keys, found, time.perf_counter() - begun))
-            if not self.told:               # one byte never blocks, so keep the GIL rather than wait for it again
-                self.told = write(self.far.fileno(), b"1", 1) == 1
+            while keys:
+                self.read_share(keys)
+                self.working -= 1
+                keys = self.next_share()
+
+    cdef int read_share(self, list keys) except -1:
+        begun = time.perf_counter()
+        try:
+            found = self.get_many(keys)
+        except Exception as error:          # `end` raises it in the thread of the core
+            found = error
+        self.found.append((keys, found, time.perf_counter() - begun))
+        if not self.told:                   # one byte never blocks, so keep the GIL rather than wait for it again
+            self.told = write(self.far.fileno(), b"1", 1) == 1
+        return 0

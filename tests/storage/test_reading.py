@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from dynafast._ext.checksum import seal
+from dynafast._ext.staging import StagedWrites
 from dynafast._ext.storage.lookup import Lookup
 from dynafast._ext.storage.readers import THREADS, THREADS_MAX, ReaderPool
 from dynafast.storage.failures import store_error
@@ -24,7 +25,7 @@ class Disk:
     def __init__(self) -> None:
         self.computing_s = self.waiting_s = 0.0
         self.calls: list[str] = []
-        self.lookup = Lookup({}, ON_DISK, store_error)
+        self.lookup = Lookup(StagedWrites(), ON_DISK, store_error)
         self.lookup.get, self.lookup.key_may_exist = self.get, self.key_may_exist
 
     def get(self, key: bytes) -> bytes:
@@ -130,12 +131,23 @@ def test_threads_return_what_they_have_read() -> None:
     reader.close()
 
 
+def test_threads_take_the_gathered_keys_without_the_event_loop():
+    read = []
+    reader = ReaderPool(lambda keys: time.sleep(0.01) or read.extend(keys) or keys, Mock(wait_ns=0))
+    keys = [b"%d" % i for i in range(READ_MAX + THREADS)]
+    for key in keys:  # one by one, so that all but the first few find the threads busy
+        reader.begin(Core([key]))
+    wait_until(lambda: len(read) == reader.busy > THREADS, "all keys that the pool has taken are read")
+    reader.close()
+
+
 @pytest.mark.parametrize(("key_s", "threads"), [(0.0001, THREADS), (0.0007, 28), (0.005, THREADS_MAX)])
 def test_only_a_slow_disk_gets_many_threads(monkeypatch, key_s, threads):
     clock = threading.local()
 
     def get_many(keys):
         clock.now += key_s * len(keys)
+        time.sleep(0.01)  # or a few threads would take all keys before the others have started
         return keys
 
     monkeypatch.setattr(time, "perf_counter", lambda: clock.__dict__.setdefault("now", 0.0))
