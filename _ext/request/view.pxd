@@ -49,6 +49,7 @@ cdef class View:
     cdef readonly list holders      # per partition the peers that serve it, in preference order
     cdef readonly list extras       # per partition the targets that serve no seat of it yet
     cdef readonly list orders       # per partition one peer for each host, in preference order
+    cdef dict rows                  # each distinct row of these three, by itself
     cdef bytearray masks            # SEATS_MAX per partition: the seats of each holder, as bits
     cdef readonly bytearray own     # per partition the seats of this node, as bits
     cdef int shift                  # position >> shift is the partition

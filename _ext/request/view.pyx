@@ -52,6 +52,8 @@ cdef class Peer:
 cdef class View:
     """Which nodes serve each partition. `set_row` replaces tuples and never changes them: a request can keep its own.
 
+    Equal rows are one tuple. A small cluster has few, so a request finds its row in the CPU's cache.
+
     Args:
         partitions: number of partitions, a power of two.
         replicas: N.
@@ -72,6 +74,7 @@ cdef class View:
         self.holders = [()] * partitions
         self.extras = [()] * partitions
         self.orders = [()] * partitions
+        self.rows = {}
         self.masks = bytearray(SEATS_MAX * partitions)
         self.own = bytearray(partitions)
         self.shift = 64 - (<object>partitions).bit_length() + 1
@@ -82,6 +85,7 @@ cdef class View:
         """Set `peers` and `most`."""
         self.peers = _peers(peers)
         self.most = most
+        self.rows.clear()                   # or it would keep every former member
 
     def set_row(self, Py_ssize_t partition, holders, extras, order):
         """Replace the rows of one partition.
@@ -104,9 +108,9 @@ cdef class View:
                 mine = seats
         self.masks[first:first + SEATS_MAX] = masks
         self.own[partition] = mine
-        self.holders[partition] = tuple([peer for peer, _ in holders])
-        self.extras[partition] = _peers(extras)
-        self.orders[partition] = _peers(order)
+        self.holders[partition] = _shared(self, [peer for peer, _ in holders])
+        self.extras[partition] = _shared(self, extras)
+        self.orders[partition] = _shared(self, order)
 
     def seats(self, Py_ssize_t partition):
         """Return ``(peer, seats as bits)`` for each peer that serves *partition*, in preference order."""
@@ -121,6 +125,11 @@ cdef class View:
 
     cdef const uint8_t *row(self, Py_ssize_t partition) noexcept:
         return <const uint8_t *>PyByteArray_AS_STRING(self.masks) + SEATS_MAX * partition
+
+
+cdef tuple _shared(View view, peers):
+    cdef tuple row = _peers(peers)
+    return view.rows.setdefault(row, row)
 
 
 cdef tuple _peers(peers):
