@@ -195,11 +195,11 @@ cdef class Replica(Records):
         local.actor = local.boot = local.counter = local.hint_count = 0
         sealed = self.sealed(object_key, record, &local)
         self.log(object_key, self.nothing, record)
-        self.staged[object_key] = sealed
+        self.staged.put(object_key, sealed)
         if self.corrupt_keys:
             self.corrupt_keys.discard(object_key)
         if is_atomic(object_key):
-            self.unsynced[object_key] = self.disk.sequence + 1
+            self.unsynced[object_key] = self.staged.sequence + 1
         return self.hot.forget(object_key)  # a read in flight may have found nothing
 
     cdef int undo(self, bytes object_key) except -1:

@@ -70,6 +70,12 @@ def test_there_is_no_horizon_if_a_member(cluster, cause):
     assert pipe.ask(Op.HORIZON)[2]["time_ms"] is None
 
 
+def test_there_is_no_horizon_while_the_view_is_stale(cluster):
+    pipe = cluster.client(0)
+    cluster.members[0].node.cluster._stale.add(0)
+    assert pipe.ask(Op.HORIZON)[2]["time_ms"] is None
+
+
 def test_all_nodes_adopt_a_new_era_and_tell_clients(cluster):
     assert "era" not in Pipe(cluster.members[0]).hello()[2]
     cluster.kill(member := cluster.members[1])

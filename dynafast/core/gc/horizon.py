@@ -138,7 +138,8 @@ class Horizon(RequestHandler):
 
 def is_calm(cluster: ClusterState) -> bool:
     """Whether no member joins or leaves, and no seat is about to move."""
-    return all(entry.status is Status.UP for entry in cluster.members()) and not any(cluster.view.extras)
+    is_seated = cluster.is_current and not any(cluster.view.extras)  # a stale view does not show who awaits a seat
+    return is_seated and all(entry.status is Status.UP for entry in cluster.members())
 
 
 def agrees(statement: Statement, own: Statement) -> bool:
