@@ -10,8 +10,6 @@ from typing import TYPE_CHECKING, Any
 from dynafast import _python  # noqa: F401 - refuses an unsupported Python before anything else fails
 from dynafast.client.blocking import Client
 from dynafast.client.calls.apply import State
-from dynafast.client.counters.aio import AsyncCounter
-from dynafast.client.counters.blocking import Counter
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncAtomicSortedMap, AsyncSortedMap
 from dynafast.client.maps.blocking import AtomicSortedMap, SortedMap
@@ -43,6 +41,8 @@ from dynafast.errors import (
 
 if TYPE_CHECKING:
     from dynafast.client.aio import AsyncClient
+    from dynafast.client.counters.aio import AsyncCounter
+    from dynafast.client.counters.blocking import Counter
     from dynafast.copies.api import BackupResult, Progress, RestoreResult, TableOutcome, backup, mirror, restore
 
 __version__ = "0.3.1.dev0"
@@ -107,7 +107,12 @@ __all__ = [
 
 
 _COPIES = ("BackupResult", "Progress", "RestoreResult", "TableOutcome", "backup", "mirror", "restore")
-_LAZY = {"AsyncClient": "client.aio", **dict.fromkeys(_COPIES, "copies.api")}
+_LAZY = {
+    "AsyncClient": "client.aio",
+    "AsyncCounter": "client.counters.aio",
+    "Counter": "client.counters.blocking",
+    **dict.fromkeys(_COPIES, "copies.api"),
+}
 
 
 def __getattr__(name: str) -> Any:

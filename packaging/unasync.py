@@ -1,8 +1,8 @@
 """Generates the blocking client: from each ``aio.py`` under ``dynafast/client``, the ``blocking.py`` beside it.
 
-Run it as ``make client``. It drops ``async`` and ``await``, and renames what `_blocking_name` says. Docstrings, other
-strings and comments are copied unchanged. Code that differs between the clients goes into a pair of hand-written
-classes or functions, named ``AsyncThing`` and ``Thing``, or ``async_thing`` and ``thing``.
+Run it as ``make client``. It drops ``async`` and ``await``, and renames what `_blocking_name` says. That includes a
+quoted return type; other strings and comments are copied unchanged. Code that differs between the clients goes into a
+pair of hand-written classes or functions, named ``AsyncThing`` and ``Thing``, or ``async_thing`` and ``thing``.
 """
 
 import io
@@ -27,6 +27,7 @@ RENAMED = {
     "Streams": "Sockets",
 }
 _MODULE_DOCSTRING = re.compile(r'\A""".*?"""\n', re.DOTALL)
+_QUOTED_RETURN_TYPE = re.compile(r'(?<=\) -> ")\w+(?=":$)', re.MULTILINE)
 _YIELD_EACH = re.compile(r"^( +)for (\w+) in (.+):\n\1    yield \2\n(?!\1 )", re.MULTILINE)
 
 
@@ -45,7 +46,8 @@ def unasync(source: str) -> str:
                 lines[row - 1] = before + after.lstrip(" ")
             else:
                 lines[row - 1] = before + _blocking_name(token.string) + after
-    return HEADER + _YIELD_EACH.sub(r"\1yield from \3\n", _MODULE_DOCSTRING.sub("", "".join(lines)))
+    text = _QUOTED_RETURN_TYPE.sub(lambda name: _blocking_name(name[0]), "".join(lines))
+    return HEADER + _YIELD_EACH.sub(r"\1yield from \3\n", _MODULE_DOCSTRING.sub("", text))
 
 
 def modules() -> dict[Path, str]:

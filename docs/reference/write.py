@@ -199,6 +199,7 @@ def _signature(name: str, function: object) -> str:
     signature = inspect.signature(function)
     shown = [each for item in signature.parameters.values() if item.name != "self" for each in _unpacked(item)]
     text = _MODULE.sub("", f"{name}{signature.replace(parameters=shown)}").replace("~_", "").replace("Ellipsis", "...")
+    text = re.sub(r"-> '(\w+)'$", r"-> \1", text)  # a class that is imported on first use
     if inspect.isclass(function):
         text = text.removesuffix(" -> None").removesuffix(" -> Self")
     if len(text) > 100:

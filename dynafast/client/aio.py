@@ -5,7 +5,7 @@ from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from types import UnionType
-from typing import Any, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
 from dynafast._ext.client.boottime import monotonic_s
@@ -16,8 +16,6 @@ from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
 from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
 from dynafast.client.calls.scan import Segment
-from dynafast.client.counters.aio import AsyncCounter
-from dynafast.client.counters.arguments import checked_series
 from dynafast.client.entropy import Entropy
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncSortedMap
@@ -30,6 +28,9 @@ from dynafast.client.typed.aio import AsyncOverwritingView, AsyncTypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
 from dynafast.errors import DynafastError
+
+if TYPE_CHECKING:
+    from dynafast.client.counters.aio import AsyncCounter
 
 _T = TypeVar("_T")
 
@@ -524,12 +525,15 @@ class AsyncClient(AsyncLifecycle):
         """
         return AsyncSortedMap(key, self._run, ttl, overwrite=overwrite)
 
-    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> AsyncCounter:
+    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> "AsyncCounter":
         """Return the counter of *key*, which takes increments wherever a put is possible. This sends no request.
 
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of
         that in the cluster's time, and old windows expire. Each length of window is a counter of its own.
         """
+        from dynafast.client.counters.aio import AsyncCounter
+        from dynafast.client.counters.arguments import checked_series
+
         return AsyncCounter(checked_series(key, window), self._run)
 
     def scan_items(

@@ -6,7 +6,7 @@ from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from types import UnionType
-from typing import Any, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
 from dynafast._ext.client.boottime import monotonic_s
@@ -17,8 +17,6 @@ from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
 from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
 from dynafast.client.calls.scan import Segment
-from dynafast.client.counters.arguments import checked_series
-from dynafast.client.counters.blocking import Counter
 from dynafast.client.entropy import Entropy
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.blocking import SortedMap
@@ -31,6 +29,9 @@ from dynafast.client.typed.blocking import OverwritingView, TypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
 from dynafast.errors import DynafastError
+
+if TYPE_CHECKING:
+    from dynafast.client.counters.blocking import Counter
 
 _T = TypeVar("_T")
 
@@ -520,12 +521,15 @@ class Client(Lifecycle):
         """
         return SortedMap(key, self._run, ttl, overwrite=overwrite)
 
-    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> Counter:
+    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> "Counter":
         """Return the counter of *key*, which takes increments wherever a put is possible. This sends no request.
 
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of
         that in the cluster's time, and old windows expire. Each length of window is a counter of its own.
         """
+        from dynafast.client.counters.arguments import checked_series
+        from dynafast.client.counters.blocking import Counter
+
         return Counter(checked_series(key, window), self._run)
 
     def scan_items(
