@@ -10,6 +10,10 @@ from dynafast.client.counters.requests import CounterSteps, View
 from dynafast.client.paging import AsyncRuns
 from dynafast.errors import BadRequestError
 
+# The annotations of an inner function are evaluated in each call, and these take microseconds.
+_Reading = CounterSteps[View]
+_Writing = CounterSteps[object]
+
 
 class AsyncCounter:
     """A counter that takes writes in a partition, from `Client.counter`. It holds no data and no connection.
@@ -39,7 +43,7 @@ class AsyncCounter:
         """
         amount = checked_amount("amount", amount)
 
-        def begin(call: Call) -> CounterSteps[object]:
+        def begin(call: Call) -> _Writing:
             call._limit(timeout)
             return calls.add(call, self._series, amount, call._write_options(w, pw, dw, sloppy, degrade=degrade))
 
@@ -63,7 +67,7 @@ class AsyncCounter:
         if previous and not self._series.length_ms:
             raise BadRequestError("only a counter with a window has a previous value: pass window to counter()")
 
-        def begin(call: Call) -> CounterSteps[View]:
+        def begin(call: Call) -> _Reading:
             call._limit(timeout)
             return calls.read(call, self._series, call._read_options(r, pr, sloppy, degrade), previous=previous)
 
@@ -77,7 +81,7 @@ class AsyncCounter:
         """
         to = checked_amount("to", to)
 
-        def begin(call: Call) -> CounterSteps[object]:
+        def begin(call: Call) -> _Writing:
             call._limit(timeout)
             return calls.reset(call, self._series, to)
 

@@ -18,6 +18,7 @@ BASE, ZERO = b"base", b"zero"  # these sort after the lanes, whose names begin w
 NEVER = 10**15 - 1  # later than any time
 GRACE_MS = 90_000  # a window's items outlast its last read by this much, which exceeds the timeout of any call
 NAME_MAX = 100
+_ENCODER = json.JSONEncoder(separators=(",", ":"), sort_keys=True)
 _WINDOW = re.compile(rb"#counter/(0|[1-9]\d{0,14})/(0|[1-9]\d{0,14})/")
 
 
@@ -155,7 +156,7 @@ def is_later_era(era: str, other: str) -> bool:
 
 def encode(value: Base | tuple[int, ...]) -> bytes:
     """Return the value of an item."""
-    return json.dumps(value, separators=(",", ":"), sort_keys=True).encode()
+    return _ENCODER.encode(value).encode()
 
 
 def latest(siblings: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
