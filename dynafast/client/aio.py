@@ -531,10 +531,10 @@ class AsyncClient(AsyncLifecycle):
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of
         that in the cluster's time, and old windows expire. Each length of window is a counter of its own.
         """
+        from dynafast.client.counters import arguments
         from dynafast.client.counters.aio import AsyncCounter
-        from dynafast.client.counters.arguments import checked_series
 
-        return AsyncCounter(checked_series(key, window), self._run)
+        return AsyncCounter(arguments.checked_series(key, window), self._run)
 
     def scan_items(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None

@@ -527,10 +527,10 @@ class Client(Lifecycle):
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of
         that in the cluster's time, and old windows expire. Each length of window is a counter of its own.
         """
-        from dynafast.client.counters.arguments import checked_series
+        from dynafast.client.counters import arguments
         from dynafast.client.counters.blocking import Counter
 
-        return Counter(checked_series(key, window), self._run)
+        return Counter(arguments.checked_series(key, window), self._run)
 
     def scan_items(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None
