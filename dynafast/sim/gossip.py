@@ -50,6 +50,7 @@ class _Speaker:
         self.membership = Membership([*known, entry])
         self.peers: list[_Speaker] = []
         self.link = self  # as a peer, it is always connected
+        self.admission = self
         self.sent = 0
         self.rounds = 0
         rng = world.random(f"gossip/{entry.name}")
@@ -66,6 +67,10 @@ class _Speaker:
 
     def heard(self) -> None:
         """Do nothing; see `component`."""
+
+    def absorb(self, piece: Callable[[], object]) -> None:
+        """Stand for `Admission` too."""
+        piece()
 
     def learn(self, entries: Iterable[Entry]) -> bool:
         if self.membership.merge(entries):
