@@ -294,15 +294,15 @@ class Simulation(SimulatedCluster):
             self._counter_users.check_setback(self.unrest)
 
     def converge(self) -> None:
-        """Wait until nothing is in progress, all nodes take writes, and all replicas are equal."""
-        self.wait(lambda: self.unrest() or self._spared_disk() or invariants.unrest_of_data(self))
+        """Wait until nothing is in progress and all replicas are equal."""
+        self.wait(lambda: self.unrest() or invariants.unrest_of_data(self))
 
-    def _spared_disk(self) -> str | None:
-        """Say which node still gets no writes, or None. That lasts for some seconds after its disk has room again."""
-        roomy = {host.name for host in self.hosts if not host.disk.full}
+    def spared_disk(self) -> str | None:
+        """Say which node still gets no writes, or None. That lasts for some seconds after its disk was full."""
+        writable = {host.name for host in self.hosts if not host.disk.full}
         for host in self.hosts:
             for peer in host.node.cluster.view.peers:
-                if peer.full and peer.name in roomy:
+                if peer.full and peer.name in writable:
                     return f"{host.name} takes the disk of {peer.name} to be full"
         return None
 

@@ -123,6 +123,7 @@ def _result(process: JobProcess) -> Any:
 
 def _overwrite_some(source: Simulation, target: Simulation, turn: int) -> None:
     """Give some keys of *target* a floor, which the next restore must keep."""
+    target.wait(target.spared_disk)  # a put may need all replicas
     user = Program(target, f"user.{turn}")
     for history in source.histories[turn::RESTORED_COUNT]:
         user.call(partial(Call.put, key=history.key, value=b"not in the backup", overwrite=True))
