@@ -21,7 +21,7 @@ RETIRED = [
     (r"(a|the|each|every|one|log s) flush(es)?", "sync, unless a memtable is written", 15),
     (r"repeated (put|write|request)s?", "retry", 1),
     (r"hybrid times?", "timestamp", 19),
-    (r"rooms?", "layer, budget, free space", 138),
+    (r"rooms?", "layer, budget, free space", 139),
     (r"withdr[ae]wn?s?", "revoke", 51),
     (r"fencing numbers?", "fencing token", 1),
     (r"stor(y|ies)", "scenario", 191),

@@ -35,7 +35,8 @@ def test_writers_pay_in_turn_and_never_wait_long() -> None:
     assert throttle.charge(SECOND) == 0
 
 
-def test_the_rate_falls_gradually_without_a_stall_and_recovers(tmp_path: Path) -> None:
+def test_the_rate_falls_gradually_without_a_stall_and_recovers(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("dynafast.storage.rocks.BACKLOG_BYTES", 1)  # each put stands for a whole memtable
     store = RocksStore(tmp_path)
     store._objects.set_options({"level0_file_num_compaction_trigger": "60"})
     rates = []
