@@ -76,6 +76,7 @@ cdef class DueItems:
 
     def note_pages(self, bytes lowest not None):
         """Note that pages were added, from the key *lowest* on."""
+        lowest = max(lowest, self.prefix)   # what lies below is no page, and must not be read as one
         self.floor = lowest if self.floor is None else min(self.floor, lowest)
 
     @property
