@@ -345,7 +345,7 @@ def summary_on_the_small_side(cluster: CounterCluster) -> None:
     cluster.summarise(*small)
     cluster.unite()
     cluster.settle()
-    cluster.read(r=3)
+    cluster.read(r=3, is_final=True)
 
 
 def summary_from_the_future(cluster: CounterCluster) -> None:
