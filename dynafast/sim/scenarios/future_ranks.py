@@ -47,6 +47,13 @@ def future_rank_on_a_replica_that_is_down(cluster: ScenarioCluster) -> None:
     three.kill()
     cluster.wait(SWEPT_S)
     cluster.put(one, KEY, b"new", overwrite=True)
+    three.starved = True  # so a read meets its old record before its sweep does
+    cluster.start(three)
+    cluster.until(lambda: len(one.node.cluster.linked_peers()) == len(cluster.hosts) - 1, "the replica is back")
+    cluster.wait(2)
+    cluster.ask(one, Op.GET, KEY, {"r": 3})
+    cluster.wait(1)
+    three.starved = False
     expect_outcome(cluster, b"new")
 
 
