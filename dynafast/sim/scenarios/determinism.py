@@ -34,6 +34,8 @@ def node_stops_alike_twice(cluster: ScenarioCluster) -> None:
 
 
 def _change_members(cluster: ScenarioCluster) -> None:
+    for host in cluster.hosts:
+        host.node.cluster.group_size = 8  # a group of one partition has only one order
     cluster.fill(20)
     cluster.grow()
     leaver = cluster.hosts[0]
