@@ -1,1 +1,1 @@
-"""Only compiled code uses this module."""
+# Only compiled code uses this module.
