@@ -32,6 +32,7 @@ class Wires:
     distance_ns: Callable[[str, str], int] | None
     ends: dict[int, End]
     watch: Callable[[End, bytes], None] | None
+    watch_sent: Callable[[End, bytes], None] | None
     rng: Random
     def __init__(self, world: Timeline, rng: Random, *, latency_ns: int, jitter_ns: int, pieces: float) -> None: ...
     def send(self, end: End, data: bytes) -> None: ...

@@ -68,7 +68,8 @@ cdef class Wires:
         rates: place -> bytes a second that each of its wires carries in each direction (a narrow link).
         distance_ns: returns the delay between two places that comes from their regions; None: there is one region.
         ends: the ends of all wires that are not cut, by number.
-        watch: called with the end and the bytes of each arrival; None: it is not.
+        watch: called with the end and the bytes of each arrival, which may be a piece of a frame; None: it is not.
+        watch_sent: the same for each call of `send`, before the bytes are cut into pieces.
     """
     cdef readonly Timeline world
     cdef readonly int64_t latency_ns
@@ -80,6 +81,7 @@ cdef class Wires:
     cdef public object distance_ns
     cdef readonly dict ends
     cdef public object watch
+    cdef public object watch_sent
     cdef readonly object rng
     cdef object draw                # rng.random
 
@@ -102,6 +104,8 @@ cdef class Wires:
         cdef Py_ssize_t size = len(data), cut
         if not end.open or end.number not in self.ends:
             return
+        if self.watch_sent is not None:
+            self.watch_sent(end, data)
         if end.held or end.clogged or self.stopped(end):
             end.held.append(data)
             end.troubled_ns = self.world.now

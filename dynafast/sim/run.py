@@ -259,17 +259,16 @@ class Simulation(SimulatedCluster):
     def _traffic(self) -> str | None:
         """Run for QUIET_NS; say what nodes have sent each other for repair or transfer meanwhile, or None."""
         seen: Counter[str] = Counter()
-        readers: dict[End, FrameReader] = {}  # what is delivered may be a piece of a frame
 
         def watch(end: End, data: bytes) -> None:
             if isinstance(end.far.owner, Process) and isinstance(end.owner, Process):
-                for message in readers.setdefault(end, FrameReader()).feed(data):
+                for message in FrameReader().feed(data):
                     if message[0] in REPAIRS:
                         seen[Op(message[0]).name] += 1
 
-        before, self.network.watch = self.network.watch, watch
+        self.network.watch_sent = watch  # nodes send whole frames, whereas an arrival may begin in the middle of one
         self.world.run(self.world.now + QUIET_NS)
-        self.network.watch = before
+        self.network.watch_sent = None
         return " ".join(f"{name}:{count}" for name, count in seen.items()) or None
 
     def liveness(self) -> None:

@@ -77,6 +77,16 @@ def test_bytes_arrive_in_order_each_within_its_delay(seed: int, pieces: float) -
     assert (len(pair.far.got) > 50) == (pieces > 0)
 
 
+def test_a_watcher_of_sends_sees_whole_frames_even_if_it_begins_between_two_pieces() -> None:
+    pair, seen = Pair(pieces=1.0), []
+    pair.network.send(pair.end, b"earlier")
+    pair.network.watch_sent = lambda _end, data: seen.append(data)
+    pair.network.send(pair.end, b"later")
+    pair.pass_by(SECOND)
+    assert len(pair.far.got) == 4
+    assert seen == [b"later"]
+
+
 def test_the_delay_is_latency_plus_jitter_plus_what_faults_add() -> None:
     pair = Pair(jitter_us=0)
     for extra_ns, lag_ns in ((0, {}), (5 * MS, {}), (0, {"near": 7 * MS}), (MS, {"near": 2 * MS, "far": 3 * MS})):
