@@ -83,7 +83,7 @@ cdef int64_t _queued_ns(int schedstat) noexcept:
 
 
 cdef class Lookup:
-    """Implements `Store.peek` for RocksDB.
+    """Implements `Store.peek` and `Store.get` for RocksDB.
 
     Args:
         staged: the store's staged writes.
@@ -157,6 +157,19 @@ cdef class Lookup:
             self.charge(begun, ended)
         return None if stored is None else unseal(key, stored)
 
+    def fetch(self, bytes key not None):
+        """Implements `Store.get`, which waits for the disk if it must."""
+        cdef int64_t begun
+        if self.staged.count and (stored := self.staged.get(key)) is not None:
+            return unseal(key, stored)
+        begun = self.start_timing()
+        try:
+            stored = self.get(key)
+        except Exception as error:
+            raise self.failed(error) from error
+        self.waited_since(begun)            # for `is_slow`
+        return None if stored is None else unseal(key, stored)
+
     @property
     def is_slow(self):
         """See `Store`."""
@@ -167,7 +180,7 @@ cdef class Lookup:
         if not self.starved:
             self.overlap_until = min(_time_ns(CLOCK_MONOTONIC) + PROLONG_NS, self.probe_at)
 
-    def start_timing(self):
+    cpdef int64_t start_timing(self) noexcept:
         """Start to time a read that no thread can take over. Pass the result to `waited_since`."""
         cdef int64_t now = _time_ns(CLOCK_MONOTONIC)
         self.reads += 1
@@ -175,7 +188,7 @@ cdef class Lookup:
             self.sample(now)
         return now
 
-    def waited_since(self, int64_t begun):
+    cpdef int64_t waited_since(self, int64_t begun) noexcept:
         """Return for how many nanoseconds a read has waited; 0 if it was quick, or the first slow one in a while."""
         cdef int64_t ended = _time_ns(CLOCK_MONOTONIC)
         if ended - begun <= SHORT_NS:

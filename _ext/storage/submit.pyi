@@ -4,7 +4,7 @@ from rocksdict import ColumnFamily, Rdict, WriteBatch
 from typing_extensions import disjoint_base
 
 from dynafast._ext.staging import StagedWrites
-from dynafast.storage.interface import Family, Journal
+from dynafast.storage.interface import Batch, Family, Journal
 
 __all__ = ["Committer"]
 
@@ -19,6 +19,7 @@ class Committer:
     _allowed: int
     @property
     def unsynced_bytes(self) -> int: ...
+    def _add(self, batch: Batch, changes: WriteBatch) -> int: ...
     def _finish_sync(self, sync: Callable[[], object], covered_bytes: int) -> object: ...
     def _abandon(self) -> None: ...
     def commit(self) -> None: ...

@@ -5,8 +5,9 @@ A node that is not busy does both once for every put. So the usual commit and it
 
 from rocksdict import Rdict, WriteBatch
 
+from dynafast._ext.checksum import seal
 from dynafast.errors import StoreError
-from dynafast.storage.interface import Family
+from dynafast.storage.interface import Family, Until
 
 from cpython.bytes cimport PyBytes_GET_SIZE
 from cpython.ref cimport Py_INCREF
@@ -17,7 +18,7 @@ __all__ = ["Committer"]
 
 cdef object _OBJECTS = Family.OBJECTS
 cdef object _MERKLE = Family.MERKLE
-cdef object _WriteBatch = WriteBatch
+cdef object _WriteBatch = WriteBatch, _Until = Until, _seal = seal, _delete = WriteBatch.delete
 cdef object _put = WriteBatch.put, _set_family = WriteBatch.set_default_column_family, _write = Rdict.write
 
 
@@ -81,6 +82,21 @@ cdef class Committer:
         """
         self.submit(add_more, frees_space, can_wait)
         return self.staged.sequence
+
+    def _add(self, batch, changes):
+        """Add a `Batch` to the `WriteBatch` *changes*; return the bytes of its keys and values."""
+        cdef Py_ssize_t size = 0
+        cdef bytes key
+        for family, key, change in <list?>batch.ops:
+            size += len(key)
+            if change is None:
+                _delete(changes, key, self._handles[family])
+            elif type(change) is _Until:
+                changes.delete_range(key, change.end, self._handles[family])
+            else:
+                _put(changes, key, _seal(key, change), self._handles[family])
+                size += len(change)
+        return size
 
     def _finish_sync(self, sync, uint64_t covered_bytes):
         """Call *sync*, after which at least *covered_bytes* are durable, and return its result. Raises StoreError."""

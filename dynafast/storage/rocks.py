@@ -13,9 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from rocksdict import WriteBatch
-
-from dynafast._ext.checksum import seal, take_sealed, unseal, unseal_all
+from dynafast._ext.checksum import take_sealed, unseal, unseal_all
 from dynafast._ext.storage.lookup import Lookup
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.blobs import BlobCollector
@@ -28,7 +26,7 @@ from dynafast.storage.freeing import FileFreer
 from dynafast.storage.guard import RestartGuard
 from dynafast.storage.headroom import COPIES, Headroom
 from dynafast.storage.inodes import EXHAUSTED, SCARCE, count_inodes
-from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Space, Until
+from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Space
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import PLENTY, RESERVE_MAX
@@ -113,15 +111,7 @@ class RocksStore(Database):
 
     def get(self, key: bytes) -> bytes | None:
         """See `Store`."""
-        if (sealed := self.staged.get(key)) is not None:
-            return unseal(key, sealed)
-        begun = self._lookup.start_timing()
-        try:
-            stored = self._objects.get(key)
-        except Exception as error:
-            raise self.failure(error) from error
-        self._lookup.waited_since(begun)  # for `is_slow`
-        return None if stored is None else unseal(key, stored)
+        return self._lookup.fetch(key)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
         """See `Store`. rocksdict releases the interpreter's lock for a list of keys, but not for a single key."""
@@ -192,20 +182,6 @@ class RocksStore(Database):
         if not self._cramped:
             return True
         return self.accepted_bytes + sum(len(sealed) for _, sealed in self.staged.items()) <= self._granted
-
-    def _add(self, batch: Batch, changes: WriteBatch) -> int:
-        """Add *batch* to *changes*; return the bytes of its keys and values."""
-        size = 0
-        for family, key, change in batch.ops:
-            size += len(key)
-            if change is None:
-                changes.delete(key, self._handles[family])
-            elif isinstance(change, Until):
-                changes.delete_range(key, change.end, self._handles[family])
-            else:
-                changes.put(key, seal(key, change), self._handles[family])
-                size += len(change)
-        return size
 
     def scan(
         self, family: Family, start: bytes, end: bytes | None, *, limit: int, reverse: bool = False

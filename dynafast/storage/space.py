@@ -75,7 +75,7 @@ class SpaceGauge:
     def accepted(self, batch: Batch) -> None:
         """Note whether *batch* has dropped a partition. Nothing else deletes a range of objects."""
         self._has_dropped |= any(
-            family is Family.OBJECTS and isinstance(change, Until) for family, _, change in batch.ops
+            isinstance(change, Until) and family is Family.OBJECTS for family, _, change in batch.ops
         )
 
     def tick(self) -> None:
