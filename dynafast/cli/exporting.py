@@ -9,6 +9,7 @@ from dynafast.cli.http import needing
 from dynafast.cli.import_report import print_result
 from dynafast.cli.importing import TABLE_PACKAGES, check_table_name
 from dynafast.cli.listing import prefix_option
+from dynafast.cli.collector import rare_collections
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
 from dynafast.cli.output import count_text, reporting, warn
 from dynafast.copies import exporting
@@ -88,7 +89,7 @@ def export(
         incomplete.append(partition)
         warn(f"partition {partition} cannot be read in full: some or all of its keys are left out")
 
-    with open_client(at, timeout) as client, reporting() as report:
+    with open_client(at, timeout) as client, reporting() as report, rare_collections():
         meter = Meter("export", report, rate=rate)
         job = exporting.export(file, start, meter, lines=kind == "jsonl", skipped=skipped if skip_unreadable else None)
         count, warnings = run(job, source=client)

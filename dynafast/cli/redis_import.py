@@ -1,12 +1,12 @@
 """``dynafast import redis://...``: runs the import, and prints what has become of the keys."""
 
-import gc
 import os
 from contextlib import ExitStack
 
 import click
 
 from dynafast import DynafastError
+from dynafast.cli.collector import rare_collections
 from dynafast.cli.options import open_client
 from dynafast.cli.output import JSON, count_text, print_json, print_text, reporting, warn
 from dynafast.copies.driver import run
@@ -16,7 +16,6 @@ from dynafast.copies.redis.source import RedisSource
 from dynafast.copies.redis.values import Skipped
 from dynafast.copies.sink import FAILURES_MAX
 
-GC_COUNT = 100_000  # above the number of objects in flight: visiting those would take a quarter of the time
 SHOWN_SIZE = 200  # bytes of a key that a line of text shows
 _REMARKS = {"expired": "expired meanwhile", "skipped": "cannot move", "failed": "failed"}
 
@@ -32,8 +31,7 @@ def import_redis(
     source = RedisSource(url, password=os.environ.get("REDISCLI_AUTH"), timeout=timeout)
     listed: list[Skipped] = []
     with ExitStack() as stack:
-        stack.callback(gc.set_threshold, *gc.get_threshold())
-        gc.set_threshold(GC_COUNT)
+        stack.enter_context(rare_collections())
         meter = Meter("check" if dry_run else "import", stack.enter_context(reporting()), source.total, rate)
         task = RedisImport(source, meter, listed.append if as_json else _print_skipped)
         if dry_run:
