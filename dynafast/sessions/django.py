@@ -66,11 +66,17 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         self._flushed = Session()  # the session that ``flush`` has ended, until a new one replaces it
         self._cleared = False
         self._ended_key: str | None = None  # the browser's key, if another request had ended its session
-        self._logged_in = False  # since the last save, and under the present key
+        self._logged_in = False  # the request has called ``login``, and has not read the key since
+        self._before: Session | None = None  # as it was before the request's first save; empty once the key is new
 
     @property
     def session_key(self) -> str | None:
-        """The session's key. A site that reads it after a login may store it, so the save then leaves it unchanged."""
+        """The session's key. A site may store it after a login, so the login changes the key now or not at all."""
+        if self._login_needs_new_key():
+            try:
+                self.save()
+            except UpdateError as error:
+                raise SessionInterrupted("another request has ended the session, or changed its key") from error
         self._logged_in = False
         return self._session_key
 
@@ -85,12 +91,12 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
 
     def load(self) -> dict[str, Any]:
         """Return the session's data. Drop the key, and so the cookie, only if the session is certainly gone."""
-        self._stored = self._find(self.session_key)
+        self._stored = self._find(self._session_key)
         if self._stored.state is State.ENDED:
-            self._ended_key = self.session_key
+            self._ended_key = self._session_key
         if self._stored.state in _GONE:
             self._session_key = None
-        elif self._stored.state is State.LIVE and self._stored.id != self.session_key:
+        elif self._stored.state is State.LIVE and self._stored.id != self._session_key:
             self._adopt(self._stored)  # the cookie names a stand-in, and its original is back
         return self._values(self._stored)
 
@@ -108,7 +114,7 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         This store's own session is taken to exist then, because views ask that before they `create` one in its place.
         """
         state = self._find(session_key).state
-        if state is State.UNKNOWN and session_key != self.session_key:
+        if state is State.UNKNOWN and session_key != self._session_key:
             raise UnavailableError("cannot tell whether the session exists: try again when all nodes are in contact")
         return state in (State.LIVE, State.UNKNOWN)
 
@@ -117,34 +123,38 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         data, age = self._encoded(no_load=True), self.get_expiry_age()
         # After a `flush`, this tells parallel requests with the old key to leave the new cookie alone.
         self._adopt(self._sessions().rotate(self._flushed, data, age, logout=True, anonymous=_USER not in self))
-        self._flushed = Session()
+        self._flushed = self._before = Session()
 
     def save(self, must_create: bool = False) -> None:  # noqa: FBT001, FBT002 - Django's signature
         """Store the session. Raises `UpdateError` if another request has ended it, or changed its key."""
-        logged_in, data = self._logged_in, self._encoded(no_load=must_create)
-        if self.session_key is None:
+        data = self._encoded(no_load=must_create)
+        if self._session_key is None:
             self.create()
             if _USER not in self and self._has_been_replaced():
                 raise UpdateError
         elif must_create:
-            if self._find(self.session_key).state not in (State.MISSING, State.UNKNOWN):
+            if self._find(self._session_key).state not in (State.MISSING, State.UNKNOWN):
                 raise CreateError
-            self._stored = self._sessions().create(data, self.get_expiry_age(), id=self.session_key)
+            self._stored = self._sessions().create(data, self.get_expiry_age(), id=self._session_key)
+            self._before = Session()
         else:
             try:
-                self._stored = self._update(self._loaded(self.session_key), data, logged_in=logged_in)
+                self._stored = self._update(self._loaded(self._session_key), data)
             except SessionEndedError as error:
                 raise UpdateError from error
+            if self._stored.id != self._session_key:
+                self._before = Session()
             self._session_key, self._cleared = self._stored.id, False
 
-    def _update(self, stored: Session, data: bytes, *, logged_in: bool) -> Session:
+    def _update(self, stored: Session, data: bytes) -> Session:
         if stored.state in _GONE:
             raise UpdateError
+        self._before = self._before or stored
         before, age, anonymous = self._values(stored), self.get_expiry_age(), _USER not in self
         if self._cleared and (stored.in_doubt or (_USER in before and anonymous)):
             return self._sessions().rotate(stored, data, age, logout=True, anonymous=anonymous)
-        if logged_in and _USER in before and before != self._session:  # Django keeps the key if the user is the same
-            return self._sessions().rotate(stored, data, age, repeated=before[_USER] == self.get(_USER))
+        if self._login_needs_new_key():
+            return self._sessions().rotate(stored, data, age, repeated=before.get(_USER) == self.get(_USER))
         if stored.state is State.UNKNOWN and not self._session:
             return stored  # there is nothing to store, so the cookie can stay as it is
         # A signature has a timestamp, so the bytes differ even if the values are the same.
@@ -152,6 +162,16 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         if renewal and stored.data is not None and (not before or self._has_current_signature(stored.data)):
             data = stored.data
         return self._sessions().save(stored, data, age, renewal=renewal, anonymous=anonymous)
+
+    def _login_needs_new_key(self) -> bool:
+        """Whether the request has logged in again and has changed the session, as after a second factor.
+
+        Django itself keeps the key if the user is the same. A change counts even if the view has saved it already.
+        """
+        if not self._logged_in or self._session_key is None:
+            return False
+        before = self._values(self._before or self._loaded(self._session_key))
+        return _USER in before and before != self._session
 
     def is_empty(self) -> bool:
         """Whether the middleware is to delete the cookie."""
@@ -171,7 +191,7 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
 
     def delete(self, session_key: str | None = None) -> None:
         """End this session, or the one with the given key."""
-        own_key = self.session_key or self._stored.id
+        own_key = self._session_key or self._stored.id
         session_key = own_key if session_key is None else session_key
         try:
             stored = self._loaded(session_key)
@@ -188,9 +208,10 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         """Move the data to a new key, as a login does."""
         data = self._encoded()
         try:
-            self._adopt(self._sessions().rotate(self._loaded(self.session_key), data, self.get_expiry_age()))
+            self._adopt(self._sessions().rotate(self._loaded(self._session_key), data, self.get_expiry_age()))
         except SessionEndedError as error:
             raise SessionInterrupted(str(error)) from error
+        self._before = Session()
 
     async def acycle_key(self) -> None:
         """See `cycle_key`."""

@@ -411,7 +411,20 @@ def test_a_login_form_that_is_sent_twice_logs_in_twice(login_site):
 @pytest.mark.parametrize("in_async_view", [False, True])
 @pytest.mark.parametrize(
     ("steps", "changes_id"),
-    [([add_factor], True), ([], False), ([add_factor, lambda session: session.session_key], False)],
+    [
+        ("login factor", True),
+        ("factor login", True),
+        ("factor save login", True),
+        ("login save factor", True),
+        ("login exists factor", True),
+        ("factor login key", True),
+        ("login factor key save cart", True),
+        ("cycle login key factor", True),
+        ("login", False),
+        ("login save key", False),
+        ("factor save key", False),
+        ("login key factor", False),  # the site may have stored the key
+    ],
 )
 def test_a_second_login_in_django_changes_the_key_if_it_changes_the_session(cluster, in_async_view, steps, changes_id):
     def log_in(session):  # as `django.contrib.auth` does
@@ -422,9 +435,21 @@ def test_a_second_login_in_django_changes_the_key_if_it_changes_the_session(clus
         else:
             session["_auth_user_id"] = "7"
 
+    keys_read = []
+    actions = {
+        "login": log_in,
+        "factor": add_factor,
+        "cart": lambda session: session.update({"cart": "tea"}),
+        "save": lambda session: session.save(),
+        "cycle": lambda session: session.cycle_key(),
+        "exists": lambda session: session.exists("another-key"),
+        "key": lambda session: keys_read.append(session.session_key),
+    }
     with sites.django_site(addresses=cluster.addresses) as site:
         first = site.visit(None, log_in).cookie
-        second = site.visit(first, lambda session: [step(session) for step in (log_in, *steps)]).cookie
+        second = site.visit(first, lambda session: [actions[step](session) for step in steps.split()]).cookie
+        assert keys_read == [second] * steps.count("key")
+        assert ("factor" in site.visit(second, everything).shown) == ("factor" in steps)
         assert (second != first, site.visit(first, everything).shown == {}) == (changes_id, changes_id)
         assert site.store(second, cart="milk").cookie == second
         assert site.visit(second, everything).shown["_auth_user_id"] == "7"
