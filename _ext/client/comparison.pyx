@@ -82,6 +82,8 @@ cdef class Comparison:
         """Whether both are containers, and each element is kept at its position. If not, their rule decides."""
         cdef Py_ssize_t index
         if isinstance(put, (list, tuple)) and isinstance(read, (list, tuple)) and len(put) == len(read):
+            if type(put) is not type(read) and _is_tuple_subclass(put) and _is_tuple_subclass(read):
+                return False  # one named tuple may have been taken for another
             for index in range(len(put)):
                 if self.compare(put[index], read[index], depth, known) is not None:
                     return False
@@ -125,6 +127,10 @@ cdef inline bint _is_kept_scalar(put, read) except -1:
     if type(put) is str or type(put) is int:  # JSON has these exactly, so only a validator can have changed them
         return True
     return (type(put) is float or type(put) is bytes) and put == read
+
+
+cdef inline bint _is_tuple_subclass(value) noexcept:
+    return isinstance(value, tuple) and type(value) is not tuple
 
 
 cdef inline object _field(owner, name):

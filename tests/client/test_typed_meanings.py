@@ -4,11 +4,12 @@ import pickle
 import warnings
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, timedelta
-from enum import Enum, StrEnum
+from decimal import Decimal
+from enum import Enum, IntEnum, StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 from unittest.mock import patch
 from uuid import UUID
 
@@ -21,7 +22,16 @@ from tests.client.models import Cat
 
 NOON = datetime(2025, 3, 1, 12, 0, 0, 1500, tzinfo=UTC)
 Plan, Price = Enum("Plan", {"FREE": "free"}), Enum("Price", {"FREE": "free"})
-State = StrEnum("State", ["OPEN"])
+State, Door = StrEnum("State", ["OPEN"]), StrEnum("Door", {"AJAR": "open"})
+Priority, Urgency, Colour = IntEnum("Priority", "HIGH"), IntEnum("Urgency", "HIGH"), IntEnum("Colour", "RED")
+
+
+class Charge(NamedTuple):
+    cents: int
+
+
+class Refund(NamedTuple):
+    cents: int
 
 
 class Address(pydantic.BaseModel):
@@ -57,6 +67,12 @@ def order(kind, value, **options):
         (dict[str, str | int | datetime], {"paid": NOON}),
         (Plan | str, Plan.FREE),
         (str | State, State.OPEN),
+        (State | Door, Door.AJAR),
+        (Priority | Urgency, Urgency.HIGH),
+        (int | Priority, Priority.HIGH),
+        (Decimal | str, "0.00000010"),
+        (in_order(float | str), "0.00001"),
+        (Charge, Refund(5)),  # the program has declared what it wants back
         (pydantic.HttpUrl | str, pydantic.HttpUrl("https://shop.example/7")),
         (in_order(int | str), "7"),
         (str | bytes, b"Ada"),
@@ -86,6 +102,9 @@ def test_the_same_meaning_is_stored_with_one_warning_unless_the_view_is_strict(k
         order(in_order(float | str), "1.10"),
         order(Path | str, "https://shop.example/7"),
         order(Plan | Price, Price.FREE),
+        order(Priority | Colour, Colour.RED),
+        order(Decimal | str, "00.0000001"),
+        order(Decimal | str, "12e45"),
         order(in_order(datetime | date), NOON.date()),
         order(in_order(Address | dict), {"city": "Oslo", "street": "Storgata"}),
         order(in_order(Site | dict), {"address": {"city": "Oslo", "street": "Storgata"}}),
@@ -96,6 +115,22 @@ def test_the_same_meaning_is_stored_with_one_warning_unless_the_view_is_strict(k
 def test_another_meaning_is_refused(value):
     with pytest.raises(TypeError, match="which its union prefers"):
         as_codec(type(value)).encode(value)
+
+
+@pytest.mark.parametrize("holder", [order, lambda kind, part: make_dataclass("Order", [("part", kind)])(part)])
+def test_a_named_tuple_is_not_taken_for_another_of_its_union(holder):
+    value = holder(list[Charge | Refund], [Charge(5)])
+    codec = as_codec(type(value), strict=True)
+    assert type(codec.decode(codec.encode(value)).part[0]) is Charge
+    value.part.append(Refund(5))
+    with pytest.raises(TypeError, match=r"the Refund at `\$\.part\[1\]` would be read back as Charge, which has"):
+        as_codec(type(value)).encode(value)
+
+
+def test_keys_that_msgspec_cannot_tell_apart_are_refused_with_the_cause():
+    with pytest.raises(TypeError, match=r"UUID \| str` is not supported"):
+        as_codec(dict[UUID | str, int])
+    assert as_codec(dict[UUID, Address | Site]).encode({}) == b"{}"
 
 
 class Stop:
@@ -122,6 +157,8 @@ def own(kind):
         order(Path | str, Path("a")),
         order(date | str, "soon"),
         order(Sequence[float], (1, 2.5)),
+        order(Charge, (5,)),
+        order(Priority | Colour, Priority.HIGH),
         order(own(Stop), Stop(1)),
         order(
             Annotated[list[Address | Site], pydantic.AfterValidator(lambda parts: parts[::-1])],

@@ -123,7 +123,7 @@ def find(kind: Any, value: Any, decoded: Any, find_suspect: losses.Finder) -> lo
 def _outcome(place: _Place, put: Any, read: Any) -> str | None:
     """Return the end of the sentence "The value would be read back ...", or None."""
     check = meanings.check_for(put.__class__, read.__class__)
-    if check is not None and not is_same(put, read) and check(put, read):
+    if check is not None and check(put, read):
         union = rivals(place.declared, type(put), type(read))
         if union and any(type(_copy(copier, put)) is type(read) for copier in _copiers_at(place, union, union)):
             return (

@@ -9,7 +9,7 @@ from threading import Lock
 from typing import Any
 
 from dynafast.client.typed import losses
-from dynafast.client.typed.models import SEQUENCES, TYPES_MAX_COUNT
+from dynafast.client.typed.models import SEQUENCES, TYPES_MAX_COUNT, is_named_tuple
 
 _FAMILIES = (SEQUENCES, (set, frozenset), Mapping)  # JSON has one class for each, so a change within one is no news
 
@@ -18,6 +18,8 @@ def is_change(put: type, read: type) -> bool:
     """Whether a program would notice that its value of the class *put* has come back as the class *read*."""
     if put is read or issubclass(put, Iterator) or issubclass(read, Iterator):
         return False
+    if is_named_tuple(put) and is_named_tuple(read):
+        return True
     return not any(issubclass(put, family) and issubclass(read, family) for family in _FAMILIES)
 
 

@@ -72,7 +72,7 @@ def _composed_reader(kind: Any, *, lenient: bool) -> Reader | None:
     if origin in (list, set, frozenset) or (origin is tuple and arguments[1:] == (...,)):
         read, elements = reader(arguments[0], lenient=lenient), reader(list[msgspec.Raw])
         return lambda data: origin(read(bytes(part)) for part in elements(data))
-    if origin is dict:
+    if origin is dict and arguments[1] is not msgspec.Raw:  # else msgspec has refused the type of the keys
         read, entries = reader(arguments[1], lenient=lenient), reader(origin[arguments[0], msgspec.Raw])
         return lambda data: {key: read(bytes(part)) for key, part in entries(data).items()}
     if dataclasses.is_dataclass(kind):

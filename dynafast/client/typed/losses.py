@@ -23,6 +23,7 @@ from dynafast.client.typed.models import (
     COLLECTIONS,
     TYPES_MAX_COUNT,
     fields_of,
+    is_named_tuple,
     is_pydantic,
     stored_fields,
     validator_modes,
@@ -59,7 +60,9 @@ def finder(rule_for: Callable[[Any, Any], Rule]) -> Finder:
 
 def rule(kind: Any, put: Any, read: Any) -> Rule:
     """Return how to compare a value of the class *put* with its copy of the class *read*."""
-    are_two_models = put is not read and stored_fields(put) is not None and stored_fields(read) is not None
+    are_two_models = put is not read and all(
+        stored_fields(one) is not None or is_named_tuple(one) for one in (put, read)
+    )
     if are_two_models and any(put in members and read in members for members in unions_in(kind)):
         return Rule(check=_mistaken_class)
     return class_rule(put, read)

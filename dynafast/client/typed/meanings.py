@@ -7,6 +7,7 @@ different models never do: a refund is no charge, although both have the same JS
 import re
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
 from numbers import Number
@@ -37,7 +38,7 @@ def _shallow_check(put: Any, read: Any) -> Check | None:
     if issubclass(put, COLLECTIONS) and issubclass(read, COLLECTIONS):
         return _lost_order if issubclass(read, set | frozenset) and not issubclass(put, set | frozenset) else None
     if issubclass(put, Enum) or issubclass(read, Enum):
-        return _unequal if issubclass(put, Enum) and issubclass(read, Enum) else _another_enum_value
+        return _another_member if issubclass(put, Enum) and issubclass(read, Enum) else _another_enum_value
     if issubclass(put, str):
         return _text_check(read)
     if issubclass(read, str):
@@ -60,6 +61,11 @@ def is_same(put: Any, read: Any) -> bool:
 
 def _unequal(put: Any, read: Any) -> str | None:
     return None if is_same(put, read) else _OTHER
+
+
+def _another_member(put: Enum, read: Enum) -> str | None:
+    """Compare members of two enums. Numbers say nothing: ``Priority.HIGH`` equals ``Colour.RED`` if both are 1."""
+    return _unequal(put, read) if isinstance(put, str) or put.name == read.name else _OTHER
 
 
 def _another_enum_value(put: Any, read: Any) -> str | None:
@@ -107,4 +113,7 @@ def _text_check(kind: Any) -> Check | None:
 
 def _another_numeral(text: str, value: Any) -> str | None:
     """A number is spelled by its own digits only. "007" is not 7, and a telephone number is not a time."""
-    return _OTHER if _is_numeral(text) and str(value) not in (text, f"{text}.0") else None
+    if not _is_numeral(text) or str(value) in (text, f"{text}.0"):
+        return None
+    is_written_out = isinstance(value, float | Decimal) and "e" not in text.lower()  # as 0.0000001, which `str` is not
+    return None if is_written_out and f"{Decimal(str(value)):f}" == text else _OTHER

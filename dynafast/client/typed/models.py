@@ -19,6 +19,11 @@ def is_pydantic(kind: object) -> bool:
     return hasattr(kind, "__pydantic_validator__")
 
 
+def is_named_tuple(kind: type) -> bool:
+    """Whether a class is a named tuple. Its JSON is an array, which tells neither its class nor its fields."""
+    return issubclass(kind, tuple) and hasattr(kind, "_fields")
+
+
 @lru_cache(TYPES_MAX_COUNT)
 def json_keys(kind: Any) -> dict[str, tuple[str | int, ...]] | None:
     """Return the fields of a model class, each with the keys that it may have in JSON; None for any other class."""
