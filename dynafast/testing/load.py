@@ -44,7 +44,8 @@ def run_load(
     schedule = _Schedule(function, rate, seconds, events or {}, warmup, concurrency, timeout)
     if any(map(inspect.iscoroutinefunction, [function, *(events or {}).values()])):
         raise TypeError("the function is async: use await run_load_async(...)")
-    _Threads(function, schedule).run(concurrency)
+    with schedule.watching_threads():
+        _Threads(function, schedule).run(concurrency)
     return schedule.result
 
 
@@ -85,21 +86,25 @@ async def run_load_async(
             _refuse_undone("an event", await pending if inspect.isawaitable(pending) else pending)
         events_ended.set()
 
+    async def run_calls() -> None:
+        async with anyio.create_task_group() as calls:
+            while (number := schedule.take()) is not None:
+                if wait_s := schedule.until(schedule.due_s(number)):
+                    await anyio.sleep(wait_s)
+                try:
+                    slots.acquire_nowait()  # does not yield, so that a backlog begins all at once
+                except anyio.WouldBlock:
+                    await slots.acquire()
+                calls.start_soon(call, number)
+
     events_ended = anyio.Event()
     schedule.start(anyio.current_time)
     try:
-        async with anyio.create_task_group() as background:
-            background.start_soon(run_events)
-            with anyio.move_on_after(schedule.until(schedule.deadline_s)) as deadline:
-                async with anyio.create_task_group() as calls:
-                    while (number := schedule.take()) is not None:
-                        if wait_s := schedule.until(schedule.due_s(number)):
-                            await anyio.sleep(wait_s)
-                        try:
-                            slots.acquire_nowait()  # does not yield, so that a backlog begins all at once
-                        except anyio.WouldBlock:
-                            await slots.acquire()
-                        calls.start_soon(call, number)
+        with schedule.watching_threads():
+            async with anyio.create_task_group() as background:
+                background.start_soon(run_events)
+                with anyio.move_on_after(schedule.until(schedule.deadline_s)) as deadline:
+                    await run_calls()
     except BaseExceptionGroup as group:
         failure: BaseException = group
     else:
@@ -181,15 +186,34 @@ class _Schedule:
             raise
         except Exception as error:  # noqa: BLE001 - the result reports it
             failure = error
+        except BaseException as error:  # the call may be cancelled while it cleans up after a failed assertion
+            self._note_failed_call(number, error, earlier)
+            raise
         now_s = self._now_s()
+        if failure is not None:
+            self._note_failed_call(number, failure, earlier)
         with self._lock:
             self._ended += index >= 0
-            if failure is not None:
-                self.result._note_assertion(
-                    failure, f"call {number}" + (" of the warm-up" if index < 0 else ""), earlier
-                )
             if index >= 0 and now_s <= self.deadline_s and not self._is_closed:
                 self.result._add(index, now_s - self.due_s(number), failure)
+
+    @contextmanager
+    def watching_threads(self) -> Iterator[None]:
+        """Note each failed assertion that ends a thread, since ``Thread.join`` does not raise it."""
+        previous = threading.excepthook
+
+        def hook(ended: threading.ExceptHookArgs) -> None:
+            with self._lock:
+                if ended.exc_value is not None and not self._is_closed:
+                    self.result._note_assertion(ended.exc_value, f"the thread {threading.current_thread().name}", None)
+            previous(ended)
+
+        threading.excepthook = hook
+        try:
+            yield
+        finally:
+            if threading.excepthook is hook:  # otherwise an overlapping load still needs its own
+                threading.excepthook = previous
 
     def note_event(self, at_s: float, event: Callable[[], object]) -> None:
         """Record that the event for *at_s* begins, under a name such as "n2.kill".
@@ -216,6 +240,11 @@ class _Schedule:
             self._is_closed = True
             result, unsent = self.result, self.result.requests - self._begun
             result.errors += Counter(unsent=unsent, unfinished=result.failed - result.errors.total() - unsent)
+
+    def _note_failed_call(self, number: int, error: BaseException, earlier: BaseException | None) -> None:
+        place = f"call {number}" + (" of the warm-up" if number < self._warmup_calls else "")
+        with self._lock:
+            self.result._note_assertion(error, place, earlier)
 
     def _now_s(self) -> float:
         return self._clock() - self._zero

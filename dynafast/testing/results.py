@@ -103,16 +103,21 @@ class LoadResult:
             self.errors[type(error).__name__] += 1
             self.first_errors.setdefault(type(error).__name__, error)
 
-    def _note_assertion(self, error: Exception, call: str, earlier: BaseException | None) -> None:
-        """Make a problem of the first failed assertion, wherever it is in the exception of a *call*.
-
-        The *earlier* exception is none of the load's: its caller is handling it.
-        """
+    def _note_assertion(self, error: BaseException, place: str, earlier: BaseException | None) -> None:
+        """Make a problem of the first failed assertion. *place* names the call or the thread that *error* has ended."""
         if self._assertion is None:
-            self._assertion = next((one for one in _related(error, earlier) if isinstance(one, AssertionError)), None)
+            self._assertion = find_assertion(error, earlier)
             if self._assertion is not None:
                 text = f"{self._assertion!s:.{MESSAGE_MAX}}" or "it has no message"
-                self.problems.append(f"An assertion failed in {call}, which no SLA allows: {text}")
+                self.problems.append(f"An assertion failed in {place}, which no SLA allows: {text}")
+
+
+def find_assertion(error: BaseException, earlier: BaseException | None) -> AssertionError | None:
+    """Return a failed assertion, wherever it is in *error*.
+
+    The *earlier* exception is none of the load's: its caller is handling it.
+    """
+    return next((one for one in _related(error, earlier) if isinstance(one, AssertionError)), None)
 
 
 def _related(error: BaseException, without: BaseException | None) -> Iterator[BaseException]:

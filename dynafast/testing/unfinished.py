@@ -1,34 +1,78 @@
-"""Notices that a call or an event of a load has returned its work undone. Such a call would meet every SLA."""
+"""Looks at what a call or an event of a load has returned: its work may be undone, or may have failed unnoticed.
+
+Either call would meet every SLA. `concurrent.futures.wait`, for example, returns futures in two sets, and
+``asyncio.gather`` can return exceptions in place of results.
+"""
 
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Iterator
+import sys
+from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
 from typing import Any
 
+from dynafast.testing.results import find_assertion
+
+# The search counts toward the call's latency, so it is bounded.
+DEPTH_MAX = 4
+NESTED_MAX = 1000  # values at each depth, apart from the result's own elements
+
+_CONTAINERS = list, tuple, set, dict
 _END = object()
 
 
 def undone_work(returned: object) -> str | None:
-    """Describe the undone work in a function's result, or among its elements, with the remedy; None if it has none."""
-    values = returned.values() if isinstance(returned, dict) else returned
-    parts = list(values) if isinstance(returned, list | tuple | set | dict) else [returned]  # type: ignore[call-overload]
-    lazy = set(filter(_may_be_lazy, set(map(type, parts))))
-    found = [_undone(part) for part in parts if type(part) in lazy] if lazy else []  # closes every coroutine
-    return next(filter(None, found), None)
+    """Describe the undone work in a function's result, with the remedy; None if it has none.
+
+    Raises:
+        Exception: the result has a failed assertion, or a future that has failed. Other returned errors are only data.
+    """
+    undone: list[str | None] = []
+    failures: list[Exception] = []
+    values: list[Any] = [returned]
+    earlier = sys.exception()
+    for depth in range(DEPTH_MAX + 1):
+        kinds = set(filter(_is_of_interest, set(map(type, values))))
+        if not kinds:
+            break
+        nested: list[object] = []
+        for value in [value for value in values if type(value) in kinds]:
+            if isinstance(value, _CONTAINERS):
+                with suppress(RuntimeError):  # other calls share it, and have changed its size
+                    nested += islice(_elements(value), max(0, NESTED_MAX - len(nested)) if depth else None)
+            elif isinstance(value, Exception):
+                failures += [value] if find_assertion(value, earlier) else []
+            elif _is_future(value) and value.done():
+                try:
+                    nested.append(value.result())
+                except Exception as error:  # noqa: BLE001 - a later future may have a failed assertion
+                    failures.append(error)
+            else:
+                undone.append(_undone(value))  # closes every coroutine
+        values = nested
+    if failures and not any(undone):
+        raise next((error for error in failures if find_assertion(error, earlier)), failures[0])
+    return next(filter(None, undone), None)
 
 
 @lru_cache(1024)
-def _may_be_lazy(kind: Any) -> bool:
-    return issubclass(kind, Awaitable | Future | Iterator | AsyncIterator)
+def _is_of_interest(kind: Any) -> bool:
+    return issubclass(kind, (*_CONTAINERS, Exception, Awaitable, Future, Iterator, AsyncIterator))
+
+
+def _elements(container: Iterable[object]) -> Iterable[object]:
+    return container.values() if isinstance(container, dict) else container
+
+
+def _is_future(value: object) -> bool:
+    return hasattr(value, "done") and hasattr(value, "result")
 
 
 def _undone(work: Any) -> str | None:
-    if hasattr(work, "done") and hasattr(work, "result"):
-        if not work.done():
-            return "a future that is not done: wait for its result"
-        work.result()  # its exception is the call's
-        return None
+    if _is_future(work):
+        return "a future that is not done: wait for its result"
     if isinstance(work, Awaitable):
         if inspect.iscoroutine(work):
             work.close()

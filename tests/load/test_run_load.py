@@ -3,7 +3,7 @@
 import asyncio
 import sqlite3
 import threading
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import closing
 from functools import partial
 from io import BytesIO
@@ -108,6 +108,12 @@ async def async_numbers(number):
     yield number
 
 
+def future_of(outcome):
+    future = Future()
+    (future.set_exception if isinstance(outcome, Exception) else future.set_result)(outcome)
+    return future
+
+
 def returning(function):
     """Return an async function with the result of a blocking one."""
 
@@ -127,6 +133,11 @@ def returning(function):
         (run_load, lambda _: map(abs, [1]), {}, TypeError, "iterator"),
         (run_load, lambda _: Future(), {}, TypeError, "future"),
         (run_load, lambda _: [1, trio.sleep(0), trio.sleep(0)], {}, TypeError, "coroutine"),
+        (run_load, lambda n: {"carts": [(n, numbers(n))]}, {}, TypeError, "iterator"),
+        (run_load, lambda n: future_of(numbers(n)), {}, TypeError, "iterator"),
+        (run_load, lambda _: wait([Future()], timeout=0), {}, TypeError, "future"),
+        (run_load, lambda _: [future_of(OSError()), trio.sleep(0)], {}, TypeError, "coroutine"),
+        (run_load, abs, {"events": {0: lambda: [AssertionError("no leader")]}}, AssertionError, "no leader"),
         (run_load, abs, {"events": {0: partial(numbers, 1)}}, TypeError, "event has returned an iterator"),
         (on_trio, returning(trio.sleep), {}, TypeError, "coroutine"),
         (on_trio, returning(async_numbers), {}, TypeError, "iterator"),
@@ -156,6 +167,12 @@ def test_a_call_may_return_finished_work_or_a_response():
     run_load(request, rate=1000, seconds=0.01, concurrency=2).assert_sla("p100=10s")
 
 
+def test_a_call_may_return_data_that_contains_itself_or_an_error():
+    data = {"errors": {"key": OSError()}}
+    data["rows"] = [data] * 2000
+    run_load(lambda _: data, rate=1000, seconds=0.01, concurrency=2).assert_sla("p100=10s")
+
+
 async def in_nursery(error):
     async with trio.open_nursery():
         raise error
@@ -172,20 +189,73 @@ async def before_a_failed_cleanup(error):
         raise OSError
 
 
+async def before_a_cleanup_that_hangs(error):
+    try:
+        raise error
+    finally:
+        await trio.sleep_forever()
+
+
+async def as_gather_returns_it(error):
+    return [None, error]
+
+
+async def in_the_second_future(error):
+    return [future_of(OSError()), future_of(error)]
+
+
+async def as_wait_returns_it(error):
+    return wait([future_of(error)])
+
+
 @pytest.mark.trio
 @pytest.mark.parametrize("failing", [3, 30], ids=["warm-up", "load"])
-@pytest.mark.parametrize("raise_it", [in_nursery, as_cause, before_a_failed_cleanup])
+@pytest.mark.parametrize(
+    "raise_it",
+    [
+        in_nursery,
+        as_cause,
+        before_a_failed_cleanup,
+        before_a_cleanup_that_hangs,
+        as_gather_returns_it,
+        in_the_second_future,
+        as_wait_returns_it,
+    ],
+)
 async def test_a_failed_assertion_counts_wherever_it_is_and_no_other_error_does(autojump_clock, raise_it, failing):
     async def load(error):
         async def request(number):
             if number in (failing - 1, failing):  # the first error of that name is a harmless one
-                await raise_it(error if number == failing else KeyError())
+                return await raise_it(error if number == failing else KeyError())
+            return None
 
         return await run_load_async(request, rate=100, seconds=1, warmup=0.1)
 
     (await load(KeyError())).assert_sla("p90=1ms")
     with pytest.raises(AssertionError, match=f"failed in call {failing}.*: wrong cart"):
         (await load(AssertionError("wrong cart"))).assert_sla("p90=1ms")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("error", [AssertionError("wrong cart"), KeyError()], ids=["assertion", "other"])
+def test_an_assertion_that_ends_a_thread_fails_the_load(monkeypatch, error, is_async):
+    reported = []
+    monkeypatch.setattr(threading, "excepthook", reported.append)
+
+    def check():
+        raise error
+
+    def request(number):
+        if number == 3:
+            thread = threading.Thread(target=check, name="checker")
+            thread.start()
+            thread.join()
+
+    load = {"rate": 1000, "seconds": 0.01, "concurrency": 2}
+    result = on_trio(returning(request), **load) if is_async else run_load(request, **load)
+    problem = "An assertion failed in the thread checker, which no SLA allows: wrong cart"
+    assert result.problems == [problem] * isinstance(error, AssertionError)
+    assert ([report.exc_value for report in reported], threading.excepthook) == ([error], reported.append)
 
 
 @pytest.mark.trio
