@@ -72,6 +72,7 @@ class Benchmark:
         self._timeout_s = client._core.timeout_s
         self._trials: list[Trial] = []
         self._extent = 0  # records below this number may exist
+        self._is_abandoned = False  # a load has left writes in flight, which could follow their deletes
         self.is_interrupted = False
         self.cleanup_error: str | None = None
         loads = search.LOADS_MAX if settings.find_rate else 1
@@ -150,10 +151,16 @@ class Benchmark:
             tick=max(TICK_S, settings.seconds / POINTS_MAX),
             seed=len(self._trials),
         )
+        timeline: list[Point] = []
         with generating(plan) as generator:
             logs = SlowLogs(self._client, since=generator.begins_at)
-            with repeating(logs.refresh):
-                timeline = list(self._follow(generator, router, logs))
+            try:
+                with repeating(logs.refresh, only_reads=True):
+                    timeline.extend(self._follow(generator, router, logs))
+            except KeyboardInterrupt:  # a second Ctrl-C, because a frozen node holds up the requests in flight
+                self.is_interrupted = self._is_abandoned = True
+                generator.abandon()
+                self._display.say("The requests that were still in flight are not counted.")
         result, is_cut_short = generator.result, self.is_interrupted
         self._extent = max(self._extent, result.extent)
         if not is_cut_short:  # a frozen node would hold up the end
@@ -188,11 +195,7 @@ class Benchmark:
 
     def _clean_up(self) -> None:
         try:
-            result = self._each_record("deleting", self._workload.only("deletes"), self._extent)
-            if "bad-request" in result.errors:
-                self._delete_with_contexts()
-            elif result.done < self._extent:
-                self.cleanup_error = result.errors_text or "the cluster is too slow"
+            self.cleanup_error = "the load was interrupted twice" if self._is_abandoned else self._delete_records()
         except DynafastError as error:
             self.cleanup_error = str(error)
         except KeyboardInterrupt:  # a second Ctrl-C must not lose the results
@@ -202,6 +205,15 @@ class Benchmark:
         else:
             expiry = f"They expire within {duration_text(self._ttl_s)}"
             self._display.say(f"Keys under {self._workload.prefix} were not deleted: {self.cleanup_error}. {expiry}.")
+
+    def _delete_records(self) -> str | None:
+        """Return why some records are left; None if all are deleted."""
+        result = self._each_record("deleting", self._workload.only("deletes"), self._extent)
+        if "bad-request" in result.errors:
+            self._delete_with_contexts()
+        elif result.done < self._extent:
+            return result.errors_text or "the cluster is too slow"
+        return None
 
     def _delete_with_contexts(self) -> None:
         """Delete the records through the client, which reads them first, as earlier releases and formats require."""
@@ -265,7 +277,7 @@ class Benchmark:
             if interruptible and self.is_interrupted:
                 generator.stop()  # lets the writes in flight end, so that none follows its delete
 
-        with repeating(router.refresh):
+        with repeating(router.refresh, only_reads=True):
             yield from generator.ticks(poll)
 
     def _raise_if_interrupted(self) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 from dynafast.load.errors import LoadError
 from dynafast.load.histogram import Histogram
 from dynafast.load.plan import STOP, Plan, Report, Routes
-from dynafast.load.result import FAILED, Result, Tick
+from dynafast.load.result import FAILED, Result, Tick, successes
 
 START_S = 30.0  # time for the workers to start and connect
 LEAD_S = 0.05  # time from telling the workers when to start until they start
@@ -83,6 +83,7 @@ class Generator:
     def __init__(self, plan: Plan, workers: list[Connection]) -> None:
         self._plan, self._workers, self._routes = plan, workers, plan.routes
         self._is_stopping = False
+        self._ticked_s = 0.0  # the time of the last tick
         self.result = Result()
         if plan.paces:
             self.result.offered = sum(seconds / plan.seconds * rate for seconds, rate in plan.paces)
@@ -108,6 +109,7 @@ class Generator:
                     self._workers.remove(worker)
             for kind, histogram in kinds.items():
                 self.result.latency.setdefault(kind, Histogram()).merge(histogram)
+            self._ticked_s = at_s
             latency = Histogram().merge(*kinds.values())
             done += len(latency) - len(kinds[FAILED])
             failed += len(kinds[FAILED])
@@ -124,6 +126,15 @@ class Generator:
         if not self._is_stopping:
             self._is_stopping = True
             self._tell(STOP)
+
+    def abandon(self) -> None:
+        """Complete the `result` from the ticks so far, instead of waiting for the workers' last reports."""
+        result, at_s = self.result, self._ticked_s
+        result.seconds, result.done = at_s, len(successes(result.latency))
+        result.failed = len(result.all) - result.done - result.unsent
+        result.rate = result.done / at_s if at_s else 0.0
+        if unexplained := result.failed - sum(result.errors.values()):
+            result.errors["cause not collected"] = unexplained
 
     def _connect(self) -> int:
         plan, deadline = self._plan, time.monotonic() + START_S

@@ -1,5 +1,6 @@
 """What a benchmark reads from the cluster during a load: the ring, and the nodes' slow logs."""
 
+import sys
 import threading
 import time
 from array import array
@@ -23,11 +24,16 @@ WAITS_SHOWN = 5
 
 @contextmanager
 def repeating(
-    action: Callable[[], None], pause_s: float = INTERVAL_S, ended: threading.Event | None = None
+    action: Callable[[], None],
+    pause_s: float = INTERVAL_S,
+    ended: threading.Event | None = None,
+    *,
+    only_reads: bool = False,
 ) -> Iterator[None]:
     """Call *action* in a thread after each pause, for the length of a ``with`` statement.
 
-    The end of the statement sets *ended*, which a long action can watch.
+    The end of the statement sets *ended*, which a long action can watch. It waits for the action, unless Ctrl-C
+    has ended it and the action *only_reads*, since a frozen node may hold up that read.
     """
     ended = ended or threading.Event()
 
@@ -41,7 +47,8 @@ def repeating(
         yield
     finally:
         ended.set()
-        thread.join()
+        if not (only_reads and isinstance(sys.exception(), KeyboardInterrupt)):
+            thread.join()
 
 
 class Router:

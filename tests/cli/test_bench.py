@@ -112,6 +112,26 @@ def test_ctrl_c_prints_what_was_measured_and_deletes_the_records_and_the_inserts
     assert "met" not in out
 
 
+def test_a_second_ctrl_c_waits_for_nothing_and_still_prints_what_was_measured(run, bench, client, monkeypatch):
+    def press_twice(_terminal, step, _part, text):
+        if step == "measuring" and not text.startswith("0 done"):
+            signal.raise_signal(signal.SIGINT)
+            signal.raise_signal(signal.SIGINT)
+
+    monkeypatch.setattr("dynafast.cli.bench._Terminal.progress", press_twice)
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores the signal
+    try:
+        done = run(*bench, "--workload=c", "--seconds=600")
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    left = records(client)
+    for change in left:
+        client.delete(change.key)
+    assert (done.status, len(left)) == (130, 30)
+    assert re.search(rb"(?ms)^[1-9][\d,]* requests/s.*^read +[1-9].*^No verdict: .* after [\d.]+ of 600 s", done.out)
+    assert "were not deleted: the load was interrupted twice. They expire" in done.err
+
+
 @pytest.mark.parametrize("warmup", [0, 600])
 def test_an_interrupted_search_has_no_result_and_its_warm_up_no_output(bench, client, warmup):
     options = "--seconds=600", f"--warmup={warmup}", "--find-rate", "--sla=p50=60s", "--json"

@@ -1,5 +1,7 @@
 """SLAs, the search for a rate, the check of free space, and what a benchmark concludes."""
 
+import threading
+
 import pytest
 
 from dynafast.errors import ConfigError
@@ -11,6 +13,7 @@ from dynafast.load.result import Result
 from dynafast.load.settings import RATE_MAX, Settings
 from dynafast.load.sla import Sla
 from dynafast.load.space import OVERHEAD, check_space
+from dynafast.load.watch import repeating
 from dynafast.load.workload import Workload
 
 MS = 1_000_000
@@ -106,3 +109,27 @@ def test_an_interrupted_search_shows_its_best_load_but_does_not_pass():
     outcome = Outcome(SETTINGS, "bench/", trials, is_interrupted=True)
     assert ([trial.met for trial in trials], outcome.main is trials[0], outcome.met) == ([True, False], True, False)
     assert "interrupted. The highest rate that had met the SLA was 1,000/s" in list(outcome.verdicts())[-1].text
+
+
+@pytest.mark.parametrize(
+    ("only_reads", "error", "waits"),
+    [(True, KeyboardInterrupt, False), (True, LoadError, True), (False, KeyboardInterrupt, True)],
+)
+def test_only_ctrl_c_leaves_a_repeated_read_behind(only_reads, error, waits):
+    begun, ended, released, finished = (threading.Event() for _ in range(4))
+
+    def action():
+        begun.set()
+        (ended if waits else released).wait(30)
+        released.wait(0.05)
+        finished.set()
+
+    def interrupt():
+        with repeating(action, 0, ended, only_reads=only_reads):
+            begun.wait()
+            raise error("ended")
+
+    with pytest.raises(error):
+        interrupt()
+    assert finished.is_set() == waits
+    released.set()
