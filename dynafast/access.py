@@ -4,7 +4,7 @@ May not: read a key file or a clock; `dynafast.security` checks signatures.
 """
 
 from dataclasses import dataclass
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 
 
 class Level(IntEnum):
@@ -37,17 +37,27 @@ class Pass:
     issuer: bytes = b""
 
 
+class Rejection(Enum):
+    """Why a caller with the node's own CAs and revocation list rejects its certificate, whatever the date."""
+
+    UNTRUSTED_CA = auto()
+    REVOKED = auto()
+    FOR_WEB = auto()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Validity:
     """From when and until when callers accept a node's certificate, in Unix milliseconds.
 
     Attributes:
         ends_with_ca: whether its CA expires first, so that a new certificate would last no longer.
+        rejection: why callers reject it even between these times.
     """
 
     begins_ms: int
     ends_ms: int
     ends_with_ca: bool = False
+    rejection: Rejection | None = None
 
 
 NOBODY = Pass(name="", id="", level=Level.NONE, ends_ms=0)  # of a caller that speaks TLS and has no certificate

@@ -28,6 +28,7 @@ _WARNINGS = frozenset(
         "cluster.foreign-caller",
         "node.unreached",
         "keys.expire",
+        "keys.rejected",
         "connection.closed",
         "connections.closed",
         "connections.refused",

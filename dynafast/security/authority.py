@@ -39,6 +39,7 @@ TOKEN_DAYS = 365
 DAYS_MAX = AUTHORITY_DAYS
 
 AUTHORITY = "authority.crt"
+CA_NAME_PREFIX = "dynafast "
 SECRET = "authority.key"  # noqa: S105 - a file name
 NODE_KEY, NODE_CERTIFICATE = "node.key", "node.crt"
 ALGORITHM = "ES256"
@@ -231,7 +232,7 @@ def _check_name(what: str, name: str) -> None:
 
 def _new_ca() -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
     key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"dynafast {secrets.token_hex(4)}")])
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, CA_NAME_PREFIX + secrets.token_hex(4))])
     return key, (
         _certificate(name, key.public_key(), AUTHORITY_DAYS)
         .issuer_name(name)

@@ -4,8 +4,9 @@ May not: decide what a caller may do with its rights.
 """
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,9 +16,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.access import NOBODY, Level, Pass
+from dynafast.access import NOBODY, Level, Pass, Rejection
 from dynafast.errors import AccessDeniedError, ConfigError
-from dynafast.security.authority import ALGORITHM, AUTHORITY, NODE_CERTIFICATE, NODE_KEY
+from dynafast.security.authority import ALGORITHM, AUTHORITY, CA_NAME_PREFIX, NODE_CERTIFICATE, NODE_KEY
 from dynafast.security.bundle import ca_id, issuers, read_bundle, validity
 from dynafast.security.certificates import WITHDRAWN, check_node, id_of, is_for_node, read_withdrawn
 from dynafast.security.entrance import PEER_PROTOCOL, Entrance
@@ -75,7 +76,8 @@ class NodeCredentials:
         trusted = {ca_id(ca): ca for ca in cas}
         self._known |= trusted
         self._retired = self._known.keys() - trusted.keys()
-        self.validity, self.ca_count = validity(own, cas), len(trusted)
+        self.validity = replace(validity(own, cas), rejection=_rejection(own[0], cas, self._revoked))
+        self.ca_count = len(trusted)
 
     def accept(self, connection: Connection, submit: Callable[[Entrance], None]) -> None:
         """Put TLS before a connection that somebody has opened to this node. `Entrance` describes *submit*."""
@@ -143,3 +145,17 @@ class NodeCredentials:
                     options={"require": ["sub", "jti", "exp"], "verify_exp": False, "verify_iat": False},
                 )
         raise jwt.InvalidSignatureError
+
+
+def _rejection(own: x509.Certificate, cas: Sequence[x509.Certificate], revoked: Container[str]) -> Rejection | None:
+    """Check a node's own certificate as its callers do.
+
+    One that ``dynafast certs`` has not made is left alone. Clients may trust a company's CA, which the node lacks.
+    """
+    if not own.issuer.rfc4514_string().startswith(f"CN={CA_NAME_PREFIX}"):
+        return None
+    if not issuers(own, cas):
+        return Rejection.UNTRUSTED_CA
+    if id_of(own) in revoked:
+        return Rejection.REVOKED
+    return None if is_for_node(own) else Rejection.FOR_WEB

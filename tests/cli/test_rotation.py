@@ -1,10 +1,11 @@
 """``dynafast certs rotate``, and what a node makes of the files that it writes."""
 
+import shutil
 from pathlib import Path
 
 import pytest
 
-from dynafast.access import Level
+from dynafast.access import Level, Rejection
 from dynafast.cli.main import Exit, main
 from dynafast.errors import AccessDeniedError, ConfigError
 from dynafast.security import authority as module
@@ -91,3 +92,25 @@ def test_a_certificate_lasts_no_longer_than_its_ca(
     validity = NodeCredentials(Authority.create(tmp_path).node("n1", days=days), trusted=False).validity
     assert round((validity.ends_ms - validity.begins_ms) / 86_400_000) == 10
     assert validity.ends_with_ca == (ca_days < days)
+
+
+def test_a_node_checks_its_own_certificate_as_its_callers_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    authority = Authority.create(tmp_path / "ca")
+
+    def rejection(directory: Path) -> Rejection | None:
+        for name in (AUTHORITY, WITHDRAWN):
+            shutil.copy(authority.folder / name, directory)
+        return NodeCredentials(directory, trusted=False).validity.rejection
+
+    kept, revoked = authority.node("kept"), authority.node("revoked")
+    authority.withdraw("revoked")
+    assert (rejection(kept), rejection(revoked)) == (None, Rejection.REVOKED)
+    stale = shutil.copytree(kept, tmp_path / "stale")
+    authority.rotate()
+    assert rejection(stale) is None
+    authority.node("kept")
+    authority.finish_rotation()
+    assert (rejection(kept), rejection(stale)) == (None, Rejection.UNTRUSTED_CA)
+    assert rejection(authority.node("web", serves_web=True)) is Rejection.FOR_WEB
+    monkeypatch.setattr(module, "CA_NAME_PREFIX", "Example Corp ")
+    assert rejection(Authority.create(tmp_path / "company").node("n1")) is None

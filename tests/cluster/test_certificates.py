@@ -1,6 +1,7 @@
 """The certificates of real nodes expire and are renewed, and their CA is replaced under load."""
 
 import http.client
+import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
@@ -55,6 +56,36 @@ def test_a_node_warns_of_its_expiry_is_unready_after_it_and_heals_with_a_new_cer
             newcomer.get(b"k")
         assert issue(31) == ("", 200)
         with cluster.client() as newcomer:
+            newcomer.put(b"k", b"v")
+
+
+def test_a_node_with_a_certificate_of_a_retired_ca_is_unready_until_it_gets_a_new_one(tmp_path) -> None:
+    health = free_address()
+
+    def probe() -> int:
+        with closing(http.client.HTTPConnection(health, timeout=30)) as connection:
+            connection.request("GET", "/ready")
+            return connection.getresponse().status
+
+    with Cluster(1, partitions=8, keys=True, options=["--health", health]) as cluster:
+        (node,), authority = cluster.nodes, cluster.authority
+        old = shutil.copytree(authority.node(node.name), tmp_path / "old")
+        authority.rotate()
+        reload(node)
+        assert probe() == 200
+        directory, token = authority.node(node.name), authority.token("tests", Level.ADMIN)
+        authority.finish_rotation()
+        for path in old.glob("node.*"):  # the new certificate was issued, but never deployed
+            shutil.copy(path, directory)
+        reload(node)
+        assert probe() == 503
+        eventually(lambda: "level=warning event=keys.rejected" in node.log, "the cause is logged")
+        with pytest.raises(DynafastError, match="certificate"), cluster.client(token=token, timeout=2) as newcomer:
+            newcomer.get(b"k")
+        authority.node(node.name)
+        reload(node)
+        assert probe() == 200
+        with cluster.client(token=token) as newcomer:
             newcomer.put(b"k", b"v")
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.access import Validity
+from dynafast.access import Rejection, Validity
 from dynafast.core.health.certificate import DAY_MS, Certificate
 from dynafast.core.health.readiness import Readiness
 from dynafast.protocol import Op
@@ -34,6 +34,27 @@ def test_status_at_any_node_and_readiness_follow_the_dates(begins, ends, with_ca
     assert "certificate" not in other
     warnings = [text for member in other["members"] for text in member["warnings"]]
     assert [warning in text for text in warnings] == [True] * bool(warning)
+    assert (Readiness(node.cluster, node.runner).problem() is None) == is_ready
+
+
+@pytest.mark.parametrize(
+    ("rejection", "is_required", "warning", "is_ready"),
+    [
+        (Rejection.UNTRUSTED_CA, True, "from a CA that its authority.crt lacks", False),
+        (Rejection.UNTRUSTED_CA, False, "from a CA that its authority.crt lacks", True),
+        (Rejection.REVOKED, True, "was revoked", True),
+        (Rejection.FOR_WEB, True, "issued with --web", True),
+    ],
+)
+def test_a_rejected_certificate_is_unready_only_if_no_client_accepts_it(rejection, is_required, warning, is_ready):
+    cluster = Cluster(1, partitions=1)
+    node = cluster.members[0].node
+    certificate = node.runner.component(Certificate)
+    certificate.validity = Validity(begins_ms=0, ends_ms=2**60, rejection=rejection)
+    certificate.is_required = is_required
+    run_ms(cluster, 3_000)
+    [member] = cluster.client(0).ask(Op.STATUS, None)[2]["members"]
+    assert [warning in text for text in member["warnings"]] == [True]
     assert (Readiness(node.cluster, node.runner).problem() is None) == is_ready
 
 

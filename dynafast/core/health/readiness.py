@@ -18,8 +18,8 @@ class Readiness:
     def problem(self) -> str | None:
         """Say why the node is not ready; None: it is. Anybody may read this, so it names no node and no address."""
         cluster, own = self._cluster, self._cluster.own
-        if self._runner.component(Certificate).keeps_clients_out:
-            return "the certificate has expired, or is not valid yet"
+        if (problem := self._runner.component(Certificate).problem()) is not None:
+            return problem
         if own.status is not Status.UP:
             return own.status.value
         if self._runner.requests.starting:
