@@ -37,7 +37,12 @@ def web(
 
     with AsgiListener(listen, ca=ca, certs=certs, trusted=trusted_network) as listener:
         app = make_app(
-            at, ca, loopback=listener.loopback, is_stopping=listener.is_stopping, token=renewable_token(token)
+            at,
+            ca,
+            loopback=listener.loopback,
+            is_stopping=listener.is_stopping,
+            expires_in_s=listener.expires_in_s,
+            token=renewable_token(token),
         )
         # Left to itself, uvicorn would pick httptools where that is installed, which does not bound headers.
         listener.serve(app, announce, http="h11", limit_concurrency=CONNECTIONS_MAX)

@@ -4,6 +4,7 @@ import signal
 import socket
 import ssl
 import sys
+import time
 from pathlib import Path
 from typing import Self
 
@@ -11,7 +12,10 @@ from dynafast.address import Address, is_loopback
 from dynafast.errors import ConfigError
 from dynafast.keepalive import keep_alive
 from dynafast.security.authority import NODE_CERTIFICATE, NODE_KEY
+from dynafast.security.bundle import read_bundle
 
+EXPIRY_METRIC = "dynafast_https_certificate_expiry_seconds"
+EXPIRY_HELP = "Time until this server's own certificate expires."
 STOP_S = 3  # a server that stops waits so long for the responses in progress
 
 
@@ -59,6 +63,7 @@ class Listener:
         except OSError as error:
             raise ConfigError(f"--listen {listen}: {error.strerror}") from error
         self._certs = certs
+        self._expiry: float | None = None  # of the certificate in use, in Unix seconds
         self.address = Address(listen.host, self.socket.getsockname()[1])
         self.url = f"{'http' if certs is None else 'https'}://{self.address}"
 
@@ -67,6 +72,10 @@ class Listener:
 
     def __exit__(self, *_: object) -> None:
         self.socket.close()
+
+    def expires_in_s(self) -> int | None:
+        """Return in how many seconds the certificate in use expires; None without one."""
+        return None if self._expiry is None else int(self._expiry - time.time())
 
     def tls(self) -> ssl.SSLContext | None:
         """Return the context for HTTPS, if any. SIGHUP reads the certificate again, for new connections.
@@ -78,14 +87,15 @@ class Listener:
             return None
         certs = self._certs
         try:
-            listening = current = _load(certs)
+            listening, self._expiry = _load(certs)
         except OSError as error:
             raise ConfigError(f"--certs {certs}: {error.strerror or error}") from error
+        current = listening
 
         def reload(*_: object) -> None:
             nonlocal current
             try:
-                current = _load(certs)
+                current, self._expiry = _load(certs)
             except OSError as error:
                 message = f"the new certificates cannot be used: {error.strerror or error}. The old ones stay in use"
                 print(message, file=sys.stderr, flush=True)  # noqa: T201
@@ -98,8 +108,14 @@ class Listener:
         return listening
 
 
-def _load(certs: Path) -> ssl.SSLContext:
-    """Return a new context. A failed load into one that is in use could leave it with a certificate but no key."""
+def _load(certs: Path) -> tuple[ssl.SSLContext, float | None]:
+    """Return a new context, and when its certificate expires.
+
+    A failed load into a context that is in use could leave it with a certificate but no key.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certs / NODE_CERTIFICATE, certs / NODE_KEY)
-    return context
+    try:
+        return context, read_bundle(certs / NODE_CERTIFICATE)[0].not_valid_after_utc.timestamp()
+    except ValueError:  # OpenSSL reads more formats
+        return context, None

@@ -133,7 +133,7 @@ async def _metrics(request: Request) -> Response:
         raise
     except DynafastError:
         state = None  # a scrape that fails would look like a dead web process
-    body, content_type = metrics.render(state, request.headers.get("accept", ""))
+    body, content_type = metrics.render(state, request.headers.get("accept", ""), request.app.state.expires_in_s())
     return Response(body, headers={"Content-Type": content_type})
 
 
@@ -172,12 +172,13 @@ def make_app(
     *,
     loopback: bool,
     is_stopping: Callable[[], bool] = lambda: False,
+    expires_in_s: Callable[[], int | None] = lambda: None,
     token: str | Callable[[], str] | None = None,
 ) -> Starlette:
     """Return the application for a cluster. *loopback*: it can be reached from this machine alone.
 
     `Visitors` tells what *addresses* and *ca* are. Streams end once *is_stopping* returns true. The *token* serves
-    only to list the members.
+    only to list the members. *expires_in_s* returns the time left of the certificate for HTTPS.
     """
 
     @asynccontextmanager
@@ -210,6 +211,6 @@ def make_app(
         },
         lifespan=lifespan,
     )
-    app.state.is_stopping = is_stopping
+    app.state.is_stopping, app.state.expires_in_s = is_stopping, expires_in_s
     app.add_middleware(Guard, loopback=loopback)
     return app

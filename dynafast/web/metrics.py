@@ -8,6 +8,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector, CollectorRegistry
 
+from dynafast.http.listener import EXPIRY_HELP, EXPIRY_METRIC
 from dynafast.protocol import ERRORS
 from dynafast.web.view import State
 from dynafast.wording import CERTIFICATE_WARNING, OVERLOAD_WARNING
@@ -175,14 +176,15 @@ def histogram(buckets: Iterable[int]) -> list[tuple[str, float]]:
 class _States(Collector):
     """Turns the state of a cluster into metrics; None: no node answers."""
 
-    def __init__(self, state: State | None) -> None:
-        self._state = state
+    def __init__(self, state: State | None, expires_in_s: int | None) -> None:
+        self._state, self._expires_in_s = state, expires_in_s
 
     def collect(self) -> Iterator[Metric]:
         state = self._state
         reached = GaugeMetricFamily("dynafast_reached", "Whether any node responds.")
         reached.add_metric([], float(state is not None))
         yield reached
+        yield GaugeMetricFamily(EXPIRY_METRIC, EXPIRY_HELP, value=self._expires_in_s)
         if state is None:
             return
         ready = GaugeMetricFamily("dynafast_ready", "Whether the cluster can read and write all keys with its quorums.")
@@ -265,9 +267,12 @@ def _closed_connections(state: State) -> Metric:
     return closed
 
 
-def render(state: State | None, accept: str) -> tuple[bytes, str]:
-    """Return the metrics in the format that a scraper asks for with *accept*, and the content type."""
+def render(state: State | None, accept: str, expires_in_s: int | None = None) -> tuple[bytes, str]:
+    """Return the metrics in the format that a scraper asks for with *accept*, and the content type.
+
+    *expires_in_s* is the time left of the dashboard's own certificate, if it has one.
+    """
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(_States(state))
+    registry.register(_States(state, expires_in_s))
     encode, content_type = choose_encoder(accept)
     return encode(registry), content_type

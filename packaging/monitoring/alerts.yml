@@ -67,6 +67,13 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.node }} expires within three days, or has expired."
           description: After its expiry, no client or node can connect. `dynafast status` gives the remedy.
+      - alert: DynafastHttpsCertificateExpiresSoon
+        expr: dynafast_https_certificate_expiry_seconds < 30 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of the dashboard or gateway at {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+          description: Issue a new one with `dynafast certs node NAME --web`, copy it to that server, and send SIGHUP.
       - alert: DynafastDamagedRecords
         expr: dynafast_damaged_records > 0
         for: 1h

@@ -12,12 +12,13 @@ from typing import Any
 import botocore.session
 import httpx
 import pytest
+from prometheus_client.parser import text_string_to_metric_families
 from starlette.routing import Route
 
 from dynafast import AccessDeniedError
 from dynafast.access import Level
 from dynafast.dynamodb import operations
-from dynafast.security.authority import AUTHORITY, Authority
+from dynafast.security.authority import AUTHORITY, NODE_DAYS, Authority
 from dynafast.testing import Cluster
 from dynafast.web.app import make_app
 from tests.web.conftest import web_of
@@ -211,3 +212,16 @@ def test_a_select_needs_only_the_right_to_read_its_table(gateway: Any, operation
         select = {"Statement": f"SELECT * FROM {table} WHERE id = 'a'"}
         error, text = gateway("shop-read", operation, select | {"Statements": [select], "TransactStatements": [select]})
         assert (error, "secret" in text) == (expected, not expected)
+
+
+def test_a_valid_token_reads_when_the_certificate_of_a_gateway_expires(
+    cluster: Cluster, tokens: dict[str, str]
+) -> None:
+    with http_client(cluster, cluster.dynamodb().endpoint) as client:
+        refused, text = (
+            client.get("/metrics", headers={"Authorization": f"Bearer {tokens[name]}"}).text
+            for name in ("foreign", "shop-read")
+        )
+    assert "expiry" not in refused
+    [family] = text_string_to_metric_families(text[text.index("# HELP dynafast_https_certificate_expiry_seconds") :])
+    assert [round(sample.value / 86_400) for sample in family.samples] == [NODE_DAYS]

@@ -16,7 +16,7 @@ from dynafast._ext.dynamodb import connections
 from dynafast.address import Address
 from dynafast.dynamodb.serving.gateway import wait_until_empty
 from dynafast.http.listener import Listener
-from dynafast.security.authority import AUTHORITY, NODE_CERTIFICATE, NODE_KEY, Authority
+from dynafast.security.authority import AUTHORITY, NODE_CERTIFICATE, NODE_DAYS, NODE_KEY, Authority
 from tests.dynamodb.gateway import echo, post
 
 LARGE = bytes(2**24)  # more than the kernel buffers
@@ -46,7 +46,7 @@ class Site:
                 return result
 
         with Listener(Address("127.0.0.1", 0), ca=None, certs=self.certs if tls else None, trusted=False) as listener:
-            self.address, self.tls = listener.address, tls
+            self.listener, self.address, self.tls = listener, listener.address, tls
             return run(main())
 
     def connect(self):
@@ -115,12 +115,12 @@ def test_a_shutdown_waits_for_a_slow_reader_but_not_for_an_idle_one(site, monkey
 
 @pytest.mark.parametrize("run", [uvloop.run, asyncio.run], ids=["uvloop", "asyncio"])
 def test_a_failed_reload_keeps_the_old_certificate(site, capsys, run):
-    renewed = site.authority.node("renewed", serves_web=True)
+    renewed = site.authority.node("renewed", serves_web=True, days=20)
 
     def served_after_reload():
         signal.getsignal(signal.SIGHUP)()
         with site.connect() as link:
-            return link.getpeercert()["serialNumber"]
+            return link.getpeercert()["serialNumber"], round(site.listener.expires_in_s() / 86_400)
 
     def client():
         old = served_after_reload()
@@ -130,6 +130,7 @@ def test_a_failed_reload_keeps_the_old_certificate(site, capsys, run):
         new = served_after_reload()
         (site.certs / NODE_KEY).unlink()
         assert served_after_reload() == new != old
+        assert (old[1], new[1]) == (NODE_DAYS, 20)
 
     site.serve(client, tls=True, run=run)
     assert capsys.readouterr().err.count("The old ones stay in use") == 2

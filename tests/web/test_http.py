@@ -251,7 +251,7 @@ def test_each_request_has_the_rights_of_its_own_token() -> None:
 
             where = http.base_url.host, http.base_url.port or 0
             before = ssl.get_server_certificate(where)
-            authority.node("web", serves_web=True)
+            authority.node("web", serves_web=True, days=20)
             process.send_signal(signal.SIGHUP)
             until(lambda: ssl.get_server_certificate(where) != before)
 
@@ -264,4 +264,7 @@ def test_each_request_has_the_rights_of_its_own_token() -> None:
             assert status("PUT", "/keys/user:1", reader, content=b"x") == 403
             assert http.get("/keys/user:1", auth=("reader", reader)).content == b"ada"
             assert status("GET", "/cluster", reader) == status("GET", "/ready", reader) == 200
-            assert 'dynafast_up{node="n1"} 1.0' in http.get("/metrics", auth=("reader", reader)).text
+            text = http.get("/metrics", auth=("reader", reader)).text
+            assert 'dynafast_up{node="n1"} 1.0' in text
+            (left_s,) = re.findall(r"^dynafast_https_certificate_expiry_seconds (.+)", text, re.M)
+            assert round(float(left_s) / 86_400) == 20

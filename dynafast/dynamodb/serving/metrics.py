@@ -7,6 +7,7 @@ from itertools import accumulate
 
 from dynafast.dynamodb import operations
 from dynafast.dynamodb.errors import ApiError, Throttling
+from dynafast.http.listener import EXPIRY_HELP, EXPIRY_METRIC
 
 CONTENT_TYPE = b"text/plain; version=0.0.4"
 OK, REFUSED, THROTTLED, FAILED = range(4)
@@ -24,6 +25,14 @@ _WORKER_COUNT = len(_ROWS) * (_SUM + 1)
 def outcome_of(error: ApiError) -> int:
     """Return how a request that has ended with an error is counted."""
     return THROTTLED if isinstance(error, Throttling) else FAILED if error.status >= 500 else REFUSED
+
+
+def expiry_text(expires_in_s: int | None) -> bytes:
+    """Return the metric of the gateway's certificate; nothing if it has none."""
+    if expires_in_s is None:
+        return b""
+    name = EXPIRY_METRIC
+    return f"# HELP {name} {EXPIRY_HELP}\n# TYPE {name} gauge\n{name} {expires_in_s}\n".encode()
 
 
 class Metrics:

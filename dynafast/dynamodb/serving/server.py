@@ -95,10 +95,25 @@ def _endpoint(request: HttpRequest) -> str:
 
 
 class Application:
-    """Handles the HTTP requests of a gateway. *loopback*: only this machine can reach it."""
+    """Handles the HTTP requests of a gateway.
 
-    def __init__(self, gateway: Gateway, counts: metrics.Metrics, *, loopback: bool) -> None:
+    Args:
+        gateway: performs the operations.
+        counts: the metrics of all workers.
+        loopback: whether only this machine can reach it.
+        expires_in_s: returns the time left of the certificate for HTTPS.
+    """
+
+    def __init__(
+        self,
+        gateway: Gateway,
+        counts: metrics.Metrics,
+        *,
+        loopback: bool,
+        expires_in_s: Callable[[], int | None] = lambda: None,
+    ) -> None:
         self._gateway, self._counts, self._loopback = gateway, counts, loopback
+        self._expires_in_s = expires_in_s
         self._bodies = self._values = 0  # bytes and values of the requests in flight
         self._id_prefix, self._ids = secrets.token_hex(18).upper().encode(), count()
 
@@ -113,7 +128,7 @@ class Application:
                 body = yield from self._perform(request, operation)
             elif request.method == b"GET" and request.path == b"/metrics":
                 yield from self._gateway.admit(_bearer(request.headers))
-                kind, body = metrics.CONTENT_TYPE, self._counts.text()
+                kind, body = metrics.CONTENT_TYPE, self._counts.text() + metrics.expiry_text(self._expires_in_s())
             else:
                 body = yield from self._check_health(request)
         except errors.ApiError as error:
@@ -208,7 +223,8 @@ def serve(listener: Listener, gateway: Gateway, counts: metrics.Metrics, ready: 
     Raises:
         ConfigError: the certificate cannot be read.
     """
-    application, tls = Application(gateway, counts, loopback=listener.loopback), listener.tls()
+    application = Application(gateway, counts, loopback=listener.loopback, expires_in_s=listener.expires_in_s)
+    tls = listener.tls()
     connections: set[HttpConnection] = set()
 
     async def run() -> None:
