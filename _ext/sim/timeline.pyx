@@ -1,4 +1,4 @@
-"""Virtual time, a heap of the actions that are due, and the lines of the trace: the fast part of `dynafast.sim.world`.
+"""Virtual time, a heap of the actions that are due, and the lines of the trace: the fast part of `sim.machines.world`.
 
 May not: know what an action does, or make any choice.
 """

@@ -1,4 +1,4 @@
-"""Carries bytes between the two ends of a simulated connection, a wire: the fast part of `dynafast.sim.network`.
+"""Carries bytes between the two ends of a simulated connection, a wire: the fast part of `sim.machines.network`.
 
 May not: decide which wires there are, or which faults they have.
 """
@@ -18,7 +18,7 @@ cdef class End:
 
     Attributes:
         number: names this end in the trace.
-        owner: the process or client that has this end, a `dynafast.sim.network.Owner`.
+        owner: the process or client that has this end, a `dynafast.sim.machines.network.Owner`.
         far: the other end.
         open: whether the owner may use this end: it has not closed it, and was not told that the wire is gone.
         due_ns: when the bytes that were sent last arrive.

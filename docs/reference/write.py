@@ -25,6 +25,12 @@ from dynafast.sim.probes import PROBES
 from dynafast.testing import Cluster, Gateway, LoadResult, Node, run_load, run_load_async
 
 FOLDER = Path(__file__).parent
+REPEATED_AT = """If you repeat `--at`, the last one decides which cluster is meant, so that you can override the address
+that a script passes. Earlier addresses are used only if they belong to that cluster. If the last node is down, an
+earlier one must list it as a present or former member. Otherwise a command that changes anything refuses to run.
+The servers `web` and `dynamodb` treat all their addresses as one list.
+
+"""
 COMMON_MIN = 6  # commands with the same option, from which on it is described once for all
 NOTE = "<!-- Generated from the code by `make reference`. -->\n\n"
 
@@ -155,7 +161,7 @@ def _commands() -> str:
     used = Counter(option for found in options.values() for option in found)
     common = [option for option, count in used.items() if count >= COMMON_MIN]
     text = f"# Commands\n\n{NOTE}{inspect.cleandoc(cli.help or '')}\n\n"
-    text += "Most commands have these options:\n\n" + _table(("option", "meaning"), *common)
+    text += "Most commands have these options:\n\n" + _table(("option", "meaning"), *common) + REPEATED_AT
     for path, command in commands.items():
         usage = " ".join(command.collect_usage_pieces(click.Context(command)))
         text += f"## {path}\n\n```text\n{path} {usage}\n```\n\n{inspect.cleandoc(command.help or '')}\n\n"

@@ -25,7 +25,7 @@ from collections.abc import Mapping, Sequence
 
 Latencies = Mapping[str, Sequence[float]]  # in nanoseconds, by kind of request; no kind is empty
 
-SHARE_MIN = 0.1  # less makes a move slower, but hardly helps requests: they then wait for the news of its seats
+SHARE_MIN = 0.1  # with less, streams take longer, and the p99 of requests is no better
 TRICKLE = 0.05  # the share during a probe
 GROWTH = 1.25  # of the share, with each window
 PERCENTILE = 95  # a window has too few requests for a higher one
