@@ -658,6 +658,7 @@ class AsyncClient(AsyncLifecycle):
 
         If no node has the name, these methods and `plan` take it for a host, and apply to each of its nodes. A change
         lists them under "nodes". If it fails after the first of them, it raises `WriteUncertainError`: repeat the call.
+        A node that has left or was removed keeps its name, until a new node or a service with workers takes it over.
         """
         return await self._run(lambda call: call.leave(name))
 

@@ -129,6 +129,13 @@ def test_a_change_that_would_stop_halfway_changes_no_worker(node, run, words, ho
     assert [item[2] for op in CHANGES for item in node.requests(op)] == ["m2"] * attempts
 
 
+@pytest.mark.parametrize(("details", "status", "requests"), [({"former": True}, 4, 1), ({}, 0, 3)])
+def test_the_name_of_a_former_node_does_not_pass_to_its_host(node, run, details, status, requests):
+    node.statuses = [status_of(4, 2)]
+    node.rule = lambda item: Fail("unknown-node", details=details) if item[0] == WEIGHT and item[2] == "m2" else None
+    assert (run("weight", "m2", "2").status, len(node.requests(WEIGHT))) == (status, requests)
+
+
 def test_a_change_that_stops_halfway_says_what_was_done(node, run):
     node.statuses = [status_of(4, 2, down=["m2"])]
     node.rule = refusing({"m2": "unknown-node", "0201" * 4: "would-lose"})

@@ -563,6 +563,9 @@ def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced
     cluster.run_until(lambda: at_rest(cluster))
     assert ask(cluster, 0, Op.LEAVE, "n3")[0] == outcome
     assert ask(cluster, 0, Op.REMOVE, "n3", True)[0] == outcome
+    means_host = outcome == Op.ERROR
+    assert ("former" not in ask(cluster, 0, Op.WEIGHT, "n3", 2)[4]) == means_host
+    assert (ask(cluster, 0, Op.PLAN, {"change": "leave", "name": "n3"})[0] == Op.OK) == means_host
 
 
 @pytest.mark.parametrize("name", ["n3-0", "n3-2"])
@@ -574,6 +577,11 @@ def test_a_repeated_leave_spares_the_nodes_that_ran_beside_the_former_one(name):
     cluster.run_until(lambda: leaver.node.ended == "left" and at_rest(cluster))
     assert ask(cluster, 0, Op.LEAVE, "n3")[::2] == [Op.OK, {}]  # after unknown-node, the client would change the host
     assert ask(cluster, 0, Op.REMOVE, "n3", True)[::2] == [Op.OK, {"lost": []}]
+    for request in ([Op.WEIGHT, "n3", 2], [Op.STAY, "n3"], [Op.PLAN, {"change": "leave", "name": "n3"}]):
+        _, _, code, message, details = ask(cluster, 0, *request)
+        assert (code, details) == ("unknown-node", {"name": "n3", "former": True})
+        assert message.endswith(f"name each of them: {name}")
+    assert ask(cluster, 0, Op.PLAN, {"change": "leave", "name": name})[0] == Op.OK
     assert neighbour.node.cluster.own.status is Status.UP
 
 

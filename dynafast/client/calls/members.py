@@ -42,11 +42,11 @@ class MemberCalls(ScanCalls):
         return (yield from self._change_named(Op.WEIGHT, check_name(name), check_weight(weight)))
 
     def _change_named(self, op: Op, name: str, *fields: object) -> _Change:
-        """Change the node *name*. If there is none, change the host of that name."""
+        """Change the node *name*. If the name means no node, not even a former one, change the host of that name."""
         try:
             return (yield from self._change_node(name, Request(op, (name, *fields))))
         except RefusedError as error:
-            if error.code != "unknown-node":
+            if error.code != "unknown-node" or error.details.get("former"):
                 raise
             status = yield from self._done(None, Request(Op.STATUS, (), {}))
             hosts = by_host(status["members"])

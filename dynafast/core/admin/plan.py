@@ -13,6 +13,7 @@ from typing import Any
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.placement import Member, Placement, place
+from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import BadRequestError, RefusedError
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
@@ -75,14 +76,14 @@ class Planner(RequestHandler):
         return is_uint(weight) and 1 <= weight <= WEIGHT_MAX
 
     def _ids(self, name: str) -> list[bytes]:
-        """Return the id of the node *name*. If there is none, return the ids of the nodes on the host of that name."""
-        members = self.cluster.members()
-        for entry in members:
-            if entry.name == name:
-                return [entry.id]
-        if on_host := [entry.id for entry in members if entry.host == name]:
+        """Return the ids of the nodes that the change itself would apply to."""
+        if (node := node_named(self.cluster, name)) is not None:
+            if not node.member:
+                raise former_node(self.cluster, name)
+            return [node.id]
+        if on_host := [entry.id for entry in self.cluster.members() if entry.host == name]:
             return on_host
-        raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
+        raise unknown_node(name)
 
     def _told(self, moves: "_Moves", assumed: list[str]) -> dict[str, object]:
         size = self._partition_size(moves.held)

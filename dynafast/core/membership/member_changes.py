@@ -34,6 +34,7 @@ from dynafast.core.cluster.seats import SeatMap
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.leave import Leave
+from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import (
     BadRequestError,
     DynafastError,
@@ -43,7 +44,6 @@ from dynafast.errors import (
     StoreError,
     WriteUncertainError,
 )
-from dynafast.hosts import worker_index
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
 from dynafast.storage.interface import Batch
@@ -97,25 +97,12 @@ class MemberChanges(BackgroundTask):
     # ---- requests
 
     def _named(self, name: object) -> Entry:
-        """Return the entry of the node with that name or id (in hex), a member if there is one.
-
-        The id is needed when a node was replaced, and is still a member: then two nodes have the name. A former node
-        keeps its name, so that a retried request does not hit the other nodes of its host. The exception is a former
-        node whose place was taken by workers: the name now stands for them. In that case this raises ``unknown-node``,
-        and the client changes the whole host.
-        """
+        """Return the node that a request names, even a former one. Raises RequestError."""
         if not is_label(name):
             raise BadRequestError("the name of a node must be 1 to 64 letters, digits, dots, dashes or underscores")
-        entries = [entry for _, entry in sorted(self.cluster.membership.entries.items())]
-        found = [entry for entry in entries if name in (entry.name, entry.id.hex())]
-        on_host = [entry for entry in entries if entry.host == name]
-        if not any(entry.member for entry in on_host):
-            found = found or on_host  # so that the departure or removal of a host can be retried
-        else:
-            found = [entry for entry in found if entry.member or not _is_succeeded_by_workers(entry, on_host)]
-        for entry in sorted(found, key=lambda entry: not entry.member):
-            return self.cluster.own if entry.id == self.cluster.own.id else entry
-        raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
+        if (entry := node_named(self.cluster, name)) is None:
+            raise unknown_node(name)
+        return entry
 
     def _already(
         self, name: str, connection: Connection, id: int, result: dict[str, object], again: Callable[[], None]
@@ -182,7 +169,7 @@ class MemberChanges(BackgroundTask):
         """WEIGHT [name, weight] -> {}."""
         entry = self._named(fields[0])
         if not entry.member:
-            raise RefusedError(f"{entry.name} has left or was removed", {"name": entry.name}, code="unknown-node")
+            raise former_node(self.cluster, entry.name)
         if not is_uint(fields[1]) or not 1 <= fields[1] <= WEIGHT_MAX:
             raise BadRequestError(f"the weight must be an integer in 1..{WEIGHT_MAX}")
         if self._pass_on(entry, connection, id, Op.WEIGHT, fields):
@@ -230,7 +217,7 @@ class MemberChanges(BackgroundTask):
         """STAY [name] -> {}: cancel a departure. For a member that is not leaving, this succeeds and does nothing."""
         cluster, entry = self.cluster, self._named(fields[0])
         if not entry.member:
-            raise _too_late(entry.name)
+            raise former_node(cluster, entry.name)
         peer = cluster.peers[entry.id]
         if peer.link is not None and not cluster.knows(peer, Op.STAY):
             message = f"{entry.name} runs an earlier release, which cannot cancel a departure: upgrade that node first"
@@ -240,7 +227,7 @@ class MemberChanges(BackgroundTask):
         if self._may_yet_leave():
             raise RefusedError(f"{entry.name} is still asking for permission to leave", code="change-in-progress")
         if not self.runner.component(Leave).can_cancel():
-            raise _too_late(entry.name)
+            raise former_node(cluster, entry.name)
         if cluster.own.status is Status.LEAVING:
             cluster.change_own(Batch(), status=Status.UP)
             self.runner.trace("leave.cancelled")
@@ -551,25 +538,6 @@ class MemberChanges(BackgroundTask):
                 self.runner.trace("store.refused", what="permit", error=str(error))  # after a restart it lapses again
         self._permit = permit
         self._until_ns = self.runner.now_ns + PERMIT_NS
-
-
-def _is_succeeded_by_workers(former: Entry, on_host: Sequence[Entry]) -> bool:
-    """Whether a service with workers has taken the place of a former node, under the same name.
-
-    Such a service has a worker 0, unlike nodes that were merely given names such as db1-2. It has replaced a node that
-    was removed. A node that has left may have run beside the workers, unless they have its address.
-    """
-    workers = [entry for entry in on_host if worker_index(entry.name, former.name) is not None]
-    if not any(worker.member for worker in workers):
-        return False
-    if former.status is Status.LEFT:
-        return any(worker.address == former.address for worker in workers)
-    return any(worker_index(worker.name, former.name) == 0 for worker in workers)
-
-
-def _too_late(name: str) -> RefusedError:
-    message = f"{name} has left or was removed: to bring it back, let it join with an empty data directory"
-    return RefusedError(message, {"name": name}, code="unknown-node")
 
 
 def _little_known(name: str) -> WriteUncertainError:
