@@ -155,7 +155,6 @@ cdef class PageMerger:
             else:                           # it may have been newer: a repair must ask all replicas
                 self.replica.note_corrupt(key)
                 self.corrupt.append(key)
-        if injected("log-streams"): fresh, known = [], fresh + known    # `insert` never logs
         self.insert(fresh)
         for key, record in known:
             try:

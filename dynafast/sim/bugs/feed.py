@@ -1,9 +1,11 @@
 """The injected bugs of the change feed. Each replaces a safeguard, and names the scenario that catches it."""
 
-from contextlib import nullcontext
 from copy import copy
 from typing import Any
 
+from dynafast._ext.codec import loads
+from dynafast._ext.data.record import Record
+from dynafast._ext.data.replica import Replica
 from dynafast.client.feed.consumer import Consumer, Phase
 from dynafast.client.feed.cursor import Log, Place
 from dynafast.client.feed.deliveries import Deliveries
@@ -69,6 +71,13 @@ def _stay_without_keys(take: Function, logs: LogReaders, id: bytes, log: Any, re
     take(logs, id, log, reader, response)
 
 
+def _merge_as_writes(merger: Function, replica: Replica, partition: int, after: bytes, page: bytes) -> object:
+    items = loads(b"\x9f" + page + b"\xff")  # as an array
+    for key, record in zip(items[::2], items[1::2], strict=True):
+        replica.merge(key, Record.decode(record))
+    return merger(replica, partition, after, page)
+
+
 def _no_own_doubts(match: Function, page: _Page, now: int) -> object:
     page.unsure.clear()
     return match(page, now)
@@ -101,7 +110,7 @@ BUGS = {
     "forgive-early": bug("logs-trimmed-in-turn", around(Place, "check", _forgive_at_once)),
     "never-forgive": bug("nodes-replaced-in-turn", around(Place, "check", _keeping("losses"))),
     "leave-slow-logs": bug("short-runs", instead(Consumer, "_lingers", lambda *_: False)),
-    "log-streams": bug("nodes-replaced-in-turn", instead(stream, "unlogged", nullcontext)),
+    "log-streams": bug("nodes-replaced-in-turn", around(stream, "PageMerger", _merge_as_writes)),
     "trust-old-log": bug("release-without-logs", instead(feed_log, "_has_logged", lambda *_: True)),
     "give-up-unread-log": bug("another-node-down-at-each-run", instead(Log, "rewind_if_unread", nothing)),
     "skip-unread-log": bug(
