@@ -5,11 +5,11 @@ from pathlib import Path
 
 import click
 
+from dynafast.cli.collector import rare_collections
 from dynafast.cli.http import needing
 from dynafast.cli.import_report import print_result
 from dynafast.cli.importing import TABLE_PACKAGES, check_table_name
 from dynafast.cli.listing import prefix_option
-from dynafast.cli.collector import rare_collections
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
 from dynafast.cli.output import count_text, reporting, warn
 from dynafast.copies import exporting
