@@ -68,8 +68,7 @@ class _Credit:
     left_ns: float = CREDIT_MAX_NS
 
     def add(self, ns: float) -> None:
-        left_ns, least_ns = self.left_ns + ns, -PAUSE_MAX_NS * self.share
-        self.left_ns = self.most_ns if left_ns > self.most_ns else least_ns if left_ns < least_ns else left_ns
+        self.left_ns = max(min(self.left_ns + ns, self.most_ns), -PAUSE_MAX_NS * self.share)
 
 
 @dataclass(slots=True)
