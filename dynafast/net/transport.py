@@ -18,14 +18,13 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.node import GAP_MS, Node
 from dynafast.net.sockets import Make, tell_endpoints
-from dynafast.shell.stalling import STALLED_NS
+from dynafast.shell.stalling import NOT_SENT_MAX, STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX, for_connections
 from dynafast.storage.syncer import Syncer
 from dynafast.storage.throttle import Throttle
 
 ACCEPT_PAUSE_S = 0.05
 READ_SIZE = 256 * 1024
-NOT_SENT_MAX = 256 * 1024  # bytes of large messages that a small one may find ahead of it in a peer's socket
 STALLED_S = STALLED_NS / 1e9
 
 

@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 
 from dynafast._ext.sim.wires import End
+from dynafast.shell.stalling import NOT_SENT_MAX
 from dynafast.sim.machines.network import DIAL_TIMEOUT_NS, Network
 from dynafast.sim.machines.world import MS, SECOND, US, World
 
@@ -85,6 +86,16 @@ def test_a_watcher_of_sends_sees_whole_frames_even_if_it_begins_between_two_piec
     pair.pass_by(SECOND)
     assert len(pair.far.got) == 4
     assert seen == [b"later"]
+
+
+def test_only_a_narrow_link_fills_the_socket_and_only_beyond_its_buffer() -> None:
+    wide, narrow = Pair(jitter_us=0), Pair(jitter_us=0)
+    narrow.network.rates["far"] = NOT_SENT_MAX  # so that the buffer lasts a second
+    wide.network.send(wide.end, bytes(3 * NOT_SENT_MAX))
+    narrow.network.send(narrow.end, bytes(NOT_SENT_MAX // 2))
+    assert wide.network.full_for_ns(wide.end) == narrow.network.full_for_ns(narrow.end) == 0
+    narrow.network.send(narrow.end, bytes(NOT_SENT_MAX))
+    assert narrow.network.full_for_ns(narrow.end) == pytest.approx(SECOND // 2, abs=MS)
 
 
 def test_the_delay_is_latency_plus_jitter_plus_what_faults_add() -> None:

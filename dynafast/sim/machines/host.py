@@ -426,7 +426,9 @@ class Process:
             self._wake_if_needed()
 
     def _send(self, connection: Connection) -> None:
-        end, data = self._ends.get(connection), connection.take()
+        end = self._ends.get(connection)
+        is_full = end is not None and connection in self._sending and self.network.full_for_ns(end) > 0
+        data = b"" if is_full else connection.take()
         if end is None:
             return
         if data:
@@ -434,7 +436,7 @@ class Process:
         if connection.unsent:
             if connection not in self._sending:
                 self._sending.add(connection)
-                self._after(PART_NS, self._send_part, connection)
+                self._after(max(PART_NS, self.network.full_for_ns(end)), self._send_part, connection)
             return
         if connection.full:
             connection.resume()

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from dynafast._ext.sim.wires import End, Wires
+from dynafast.shell.stalling import NOT_SENT_MAX
 from dynafast.sim.machines.world import MS, SECOND, US, World
 
 DIAL_TIMEOUT_NS = 2 * SECOND
@@ -45,6 +46,11 @@ class Network(Wires):
         self.directory: dict[str, Any] = {}  # address -> the `Host` that has it
         self._count = 0
         self._regions: dict[str, str] = {}
+
+    def full_for_ns(self, end: End) -> int:
+        """Return for how long the socket at *end* takes no more of a large message, because its link is narrow."""
+        rate = self.rates.get(end.owner.place) or self.rates.get(end.far.owner.place)
+        return max(0, end.due_ns - self.world.now - NOT_SENT_MAX * SECOND // rate) if rate else 0
 
     # ---- regions
 
