@@ -246,7 +246,7 @@ cpdef list hello(cluster: bytes | None, token: str | None):
 
 
 cpdef tuple read_hello(list item):
-    """Return the cluster id, the hybrid time and the era that a node states in its hello.
+    """Return the cluster id, the timestamp and the era from a node's HELLO.
 
     Raises:
         RequestError: the node refuses the connection.
