@@ -250,11 +250,16 @@ def test_damaged_answers_are_failures_and_no_end(kind: Any, target: Any, seed: i
 @pytest.mark.parametrize("seed", range(2))
 def test_damaged_answers_of_a_node_are_failures_and_no_end(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
-    whole = Conversation.feed
+    whole, turns = Conversation.feed, iter(range(10_000))
+
+    def feed(self, data):
+        response = flipped(whole(self, data), rng)
+        return b"\xff" * 8 if next(turns) == 30 else response  # all flips may hit bytes that nobody can check
+
     with Server(1) as server:
         target = native(server.addresses)
         fill(target, FEW)
-        monkeypatch.setattr(Conversation, "feed", lambda self, data: flipped(whole(self, data), rng))
+        monkeypatch.setattr(Conversation, "feed", feed)
         result = run(target, FEW, **DAMAGED)
         assert result.failed > 0
         assert result.done > 0
