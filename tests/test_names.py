@@ -20,7 +20,7 @@ RETIRED = [
     (r"round numbers?", "GC epoch", 4),
     (r"(a|the|each|every|one|log s) flush(es)?", "sync, unless a memtable is written", 15),
     (r"repeated (put|write|request)s?", "retry", 1),
-    (r"hybrid times?", "timestamp", 19),
+    (r"hybrid times?", "timestamp", 18),
     (r"rooms?", "layer, budget, free space", 139),
     (r"withdr[ae]wn?s?", "revoke", 51),
     (r"fencing numbers?", "fencing token", 1),
