@@ -76,9 +76,16 @@ def test_redis_py_uses_every_command(three: Cluster, protocol: int) -> None:
         assert near.config_get("append*") == {"appendfsync": "always", "appendonly": "yes"}
         assert near.client_id() > 0
         assert near.command_count() == len(COMMANDS)
-        big = b"v" * (8 * MIB)
-        assert near.set(key, big)
-        assert far.get(key) == big
+
+
+@pytest.mark.alone
+def test_the_largest_value_is_written_through_one_node_and_read_through_another(three: Cluster) -> None:
+    """On a crowded machine, it can stall both other nodes until they are suspected. SET then rightly says UNCERTAIN."""
+    big = b"v" * (8 * MIB)
+    for protocol in (2, 3):
+        with client(three.nodes[0], protocol) as near, client(three.nodes[1], protocol) as far:
+            assert near.set(b"big %d" % protocol, big)
+            assert far.get(b"big %d" % protocol) == big
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
