@@ -13,12 +13,20 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
+from itertools import permutations
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, cast
 
 from dynafast.address import Address, parse_address, split_addresses
 from dynafast.errors import ConfigError
-from dynafast.limits import MEMORY_DEFAULT_MIB, MEMORY_MIN_MIB, REPLICAS_MAX_COUNT, WEIGHT_MAX
+from dynafast.limits import (
+    MEMORY_DEFAULT_MIB,
+    MEMORY_MIN_MIB,
+    REGIONS_MAX_COUNT,
+    REPLICAS_MAX_COUNT,
+    SEATS_MAX_COUNT,
+    WEIGHT_MAX,
+)
 from dynafast.protocol import LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
 
 DEFAULT_PORT = 7411
@@ -109,6 +117,16 @@ def _label(setting: str, value: object) -> str:
             f"{setting} must be 1 to {LABEL_MAX} letters, digits, dots, dashes or underscores, got {value!r}"
         )
     return value
+
+
+def _regions(setting: str, value: object) -> str:
+    names = value if isinstance(value, list) else [name.strip() for name in str(value).split(",")]
+    if not 2 <= len(names) <= REGIONS_MAX_COUNT or not all(map(is_label, names)):
+        raise ConfigError(f"{setting} must be 2 to {REGIONS_MAX_COUNT} names with commas, such as eu,us, got {value!r}")
+    for one, other in permutations(names, 2):
+        if other.startswith(one):
+            raise ConfigError(f"a zone of region {other!r} would be in region {one!r} too: rename one of the {setting}")
+    return ",".join(names)
 
 
 def _one_of(known: tuple[str, ...]) -> Callable[[str, object], str]:
@@ -245,6 +263,7 @@ OPTIONS = {
     ),
     "partitions": Option(_partitions, "Q", "For a new cluster: number of partitions, a power of two."),
     "replicas": Option(_replicas, "N", "For a new cluster: replicas of each key."),
+    "regions": Option(_regions, "NAME,...", "For a new cluster: regions, each with its own N, R and W.", "none"),
     "r": Option(_replicas, "R", "For a new cluster: replicas that must respond to a get.", "a majority"),
     "w": Option(_replicas, "W", "For a new cluster: replicas that must store a put.", "a majority"),
 }
@@ -273,12 +292,20 @@ class ClusterConfig:
     replicas: int = 3  # N: distinct hosts that store each key
     r: int | None = None  # R: replicas that must answer a get; None: a majority of N
     w: int | None = None  # W: replicas that must store a put; None: a majority of N
+    regions: str | None = None  # their names, with commas; N, R and W then apply to each
 
     def __post_init__(self) -> None:
         _check_fields(self)
+        if self.replicas > (most := SEATS_MAX_COUNT // max(1, len(self.region_names))):
+            raise ConfigError(f"replicas must be in 1..{most} with the regions {self.regions}, got {self.replicas}")
         for setting, value in (("r", self.r), ("w", self.w)):
             if value is not None and value > self.replicas:
                 raise ConfigError(f"{setting} must be in 1..{self.replicas} (replicas), got {value}")
+
+    @property
+    def region_names(self) -> tuple[str, ...]:
+        """The names of the regions; none in a cluster without regions."""
+        return tuple(self.regions.split(",")) if self.regions else ()
 
     @property
     def read_quorum(self) -> int:
@@ -302,6 +329,7 @@ class ClusterWish:
     replicas: int | None = None
     r: int | None = None
     w: int | None = None
+    regions: str | None = None
 
     def __post_init__(self) -> None:
         _check_fields(self)
@@ -316,7 +344,7 @@ class ClusterWish:
         for setting, value in _in_force(cluster).items():
             asked = getattr(self, setting)
             if asked is not None and asked != value:
-                return f"{setting} is fixed at {value} in this cluster, got {asked}: leave it out"
+                return f"{setting} is fixed at {value or 'none'} in this cluster, got {asked}: leave it out"
         return None
 
 
@@ -327,12 +355,13 @@ def default_of(setting: str) -> str:
     return OPTIONS[setting].default or ("no" if default is False else str(default))
 
 
-def _in_force(cluster: ClusterConfig) -> dict[str, int]:
+def _in_force(cluster: ClusterConfig) -> dict[str, int | str | None]:
     return {
         "partitions": cluster.partitions,
         "replicas": cluster.replicas,
         "r": cluster.read_quorum,
         "w": cluster.write_quorum,
+        "regions": cluster.regions,
     }
 
 

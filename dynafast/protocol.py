@@ -193,6 +193,7 @@ class Op(IntEnum):
     FENCE = 63, "writer states", Role.CLIENT | Role.PEER, Level.WRITE, Scope.HANDLER
     LOAD = 59, "step writer round rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PAGE = 64, "prefix cursor end packed relay", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    LOCAL_PAGE = 132, "prefix cursor end packed relay", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     MATCH = 65, "prefix bounded now extents", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     APPLY_PAGE = 66, "writer page", Role.CLIENT | Role.PEER, Level.WRITE, Scope.HANDLER
     TOP = 80, "prefix", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
@@ -204,7 +205,7 @@ class Op(IntEnum):
 
 # The requests of clients that wait for a node's budget. The others are cheap, wait on purpose, or are an operator's.
 BUDGETED = frozenset({Op.GET, Op.PUT, Op.CHANGE, Op.GET_FOR_UPDATE, Op.RANGE, Op.SLOPPY_RANGE, Op.SCAN, Op.STATES})
-BUDGETED |= {Op.PAGE, Op.APPLY, Op.APPLY_PAGE, Op.FENCE, Op.USAGE}
+BUDGETED |= {Op.PAGE, Op.LOCAL_PAGE, Op.APPLY, Op.APPLY_PAGE, Op.FENCE, Op.USAGE}
 
 
 class Status(StrEnum):
@@ -303,3 +304,8 @@ _UNLISTED = Meaning(Next.ASK_ANOTHER)  # a code that a later release has added: 
 def meaning(code: str) -> Meaning:
     """Return the meaning of an error code. A code that is not in `ERRORS` means that nothing was done."""
     return ERRORS.get(code, _UNLISTED)
+
+
+def all_nodes(ring: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the members in a response to RING, including those in other regions."""
+    return [*ring["nodes"], *ring.get("remote_nodes", ())]

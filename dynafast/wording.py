@@ -136,3 +136,12 @@ def _received_text(progress: Mapping[str, Any]) -> str | None:
         return f"{received} received, stalled"
     rate, left = size_text(progress["bytes_per_second"]), duration_text(progress["seconds_left"])
     return f"{received} received, {rate}/s, {left} left"
+
+
+def region_text(region: Mapping[str, Any]) -> str:
+    """Return a sentence, without its full stop, about a row of ``regions`` in STATUS."""
+    if not region["hosts"]:
+        return f"Region {region['name']} has no hosts yet"
+    hosts = f"{region['reached']} of {count_text(region['hosts'], 'host')} up"
+    lag = "" if region["lag_seconds"] is None else f", lag {region['lag_seconds']:,.1f} s"
+    return f"Region {region['name']} is {'ready' if region['ready'] else 'not ready'}: {hosts}{lag}"

@@ -4,7 +4,7 @@ Text becomes UTF-8 here, and a `timedelta` becomes seconds.
 """
 
 from dynafast.errors import BadRequestError, TooLargeError
-from dynafast.limits import KEY_MAX, REPLICAS_MAX_COUNT, TTL_MAX_MS, VALUE_MAX, WEIGHT_MAX
+from dynafast.limits import KEY_MAX, SEATS_MAX_COUNT, TTL_MAX_MS, VALUE_MAX, WEIGHT_MAX
 from dynafast.protocol import is_label
 
 cdef Py_ssize_t _KEY_MAX = KEY_MAX
@@ -109,9 +109,9 @@ def read_options(r, pr, sloppy, degrade=None, *, newest=False):
     if newest:
         options["newest"] = True
     if r is not None:
-        options["r"] = _check_integer("r", r, REPLICAS_MAX_COUNT)
+        options["r"] = _check_integer("r", r, SEATS_MAX_COUNT)
     if pr is not None:
-        options["pr"] = _check_integer("pr", pr, REPLICAS_MAX_COUNT)
+        options["pr"] = _check_integer("pr", pr, SEATS_MAX_COUNT)
     _add_flag(options, "sloppy", sloppy)
     _add_flag(options, "degrade", degrade)
     return options
@@ -121,11 +121,11 @@ def write_options(w, pw, dw, sloppy, overwrite=False, ttl=None, degrade=None):
     """Return the options of a put, without those that are None."""
     cdef dict options = {}
     if w is not None:
-        options["w"] = _check_integer("w", w, REPLICAS_MAX_COUNT)
+        options["w"] = _check_integer("w", w, SEATS_MAX_COUNT)
     if pw is not None:
-        options["pw"] = _check_integer("pw", pw, REPLICAS_MAX_COUNT)
+        options["pw"] = _check_integer("pw", pw, SEATS_MAX_COUNT)
     if dw is not None:
-        options["dw"] = _check_integer("dw", dw, REPLICAS_MAX_COUNT)
+        options["dw"] = _check_integer("dw", dw, SEATS_MAX_COUNT)
     _add_flag(options, "sloppy", sloppy)
     _add_flag(options, "degrade", degrade)
     if overwrite:

@@ -26,6 +26,7 @@ cdef class Core:
     cdef readonly object random
     cdef readonly object token
     cdef readonly str zone
+    cdef public str region
     cdef readonly RingMap ring
     cdef readonly bytes cluster
     cdef readonly uint64_t era

@@ -59,6 +59,7 @@ class Core:
     random: Random
     token: str | Callable[[], str] | None
     zone: str | None
+    region: str | None
     ring: RingMap | None
     cluster: bytes | None
     era: int

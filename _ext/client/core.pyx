@@ -43,6 +43,9 @@ cdef double TRIP_MAX_S = 0.5  # a slower hello comes from a stall, not from dist
 cdef double QUIET_S = 1.0  # a connection on which nothing has arrived for so long may have died unnoticed
 cdef double _RING_AGE_MAX_S = RING_AGE_MAX_S
 
+# The requests for which a node counts the seats of its own region.
+cdef frozenset _LOCAL_OPS = frozenset({Op.GET, Op.PUT, Op.RANGE, Op.SLOPPY_RANGE, Op.SCAN, Op.LOCAL_PAGE})
+
 __all__ = [
     "RING_AGE_MAX_S",
     "Close",
@@ -120,6 +123,7 @@ cdef class Core:
     Attributes:
         pending: the effects that `effects` will return.
         down: address → why the node is considered down; a new map for each change.
+        region: that of the first seed to respond; None: unknown, or the cluster has none. The client stays in it.
         era: the highest that a node has stated in its HELLO (`dynafast.core.health.timekeeper`).
         counters: what `dynafast.client.counters` remembers, or None. It must not outlive a fork or a change of cluster.
         route: a function from the address of a node to the one that is dialled for it, or None. Test clusters set it.
@@ -160,7 +164,7 @@ cdef class Core:
             self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token, zone=self.zone
         )
         twin.cluster, twin.agreed, twin.ring, twin.closed = self.cluster, self.agreed, self.ring, self.closed
-        twin.route = self.route
+        twin.route, twin.region = self.route, self.region
         return twin
 
     def effects(self):
@@ -216,7 +220,7 @@ cdef class Core:
     def reopen(self):
         """Undo `close`, and forget the cluster: the addresses may belong to a new one by now, as between two tests."""
         self.closed = False
-        self.cluster = self.ring = self.ring_ticket = None
+        self.cluster = self.region = self.ring = self.ring_ticket = None
         self.heard = self.era = 0
         self.__init__(
             self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token, probe=True,
@@ -276,7 +280,11 @@ cdef class Core:
     cpdef Ticket send(self, str address, Request request, double deadline, owner):
         """Queue a request to one node. Open a connection to it if there is none."""
         cdef Link link = self.link(address)
-        cdef Ticket ticket = link.send(request, deadline, owner)
+        cdef Ticket ticket
+        if link.region is not None and _would_change_region(self, link, request):
+            self.lost(link, _in_other_region(link))
+            link = self.link(address)       # its HELLO decides again
+        ticket = link.send(request, deadline, owner)
         if link.state == OPEN:
             self.write(link)
         return ticket
@@ -378,6 +386,8 @@ cdef class Core:
         for step in range(3):           # those that serve the key, then all nodes, then the addresses given at first
             if step == 2:
                 addresses = self.seeds
+                if self.ring is not None and self.ring.remote:      # another region may lack this client's writes
+                    addresses = tuple([address for address in addresses if address not in self.ring.remote])
             elif self.ring is None:
                 continue
             elif step == 0:
@@ -597,6 +607,12 @@ cdef class Core:
         if self.cluster is not None and link.cluster != self.cluster and (self.agreed or link.queue):
             self.agreed = False
             return self.drop(link, RefusedError(f"{link.address} belongs to another cluster", code="wrong-cluster"))
+        if self.region is None and link.address in self.seeds:
+            self.region = link.region
+        for ticket in link.queue.values() if link.region is not None else ():
+            if _would_change_region(self, link, (<Ticket>ticket).request):
+                self.lost(link, _in_other_region(link))
+                return 0
         self.era = max(self.era, link.era)
         if self.agreed:
             self.agree(link)
@@ -636,7 +652,7 @@ cdef class Core:
                     self.hear(result[3], ticket.link.address)
             if ticket is self.ring_ticket:
                 self.ring_ticket = None
-                if isinstance(ticket.response, Done):
+                if isinstance(ticket.response, Done) and (self.region is None or ticket.link.region == self.region):
                     self.learn((<Done>ticket.response).result)
             if ticket.owner is not None and ticket.owner is not woken:
                 woken = ticket.owner
@@ -745,3 +761,12 @@ cpdef double check_timeout(double timeout_s) except -1:
     if not 0 < timeout_s <= TIMEOUT_MAX_MS / 1000:
         raise ConfigError(f"timeout must be in (0, {TIMEOUT_MAX_MS // 1000}] seconds, got {timeout_s!r}")
     return timeout_s
+
+
+cdef bint _would_change_region(Core core, Link link, Request request) except -1:
+    """Whether a request would miss this client's earlier writes, since an address now leads to another region."""
+    return core.region is not None and link.region != core.region and request is not None and request.op in _LOCAL_OPS
+
+
+cdef str _in_other_region(Link link):
+    return f"is in region {link.region}, but this client belongs to another: give it only addresses of one region"

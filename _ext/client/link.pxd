@@ -48,6 +48,7 @@ cdef class Link:
     cdef double usual_s             # the latency of requests for keys, smoothed; 0: unknown
     cdef Silence silence            # the check that has begun since `heard_at`, or None
     cdef readonly uint64_t time
+    cdef str region                 # that the node's HELLO has named; None: the cluster has no regions
     cdef uint64_t era               # that the node's HELLO has stated
     cdef public bint full
     cdef public object progress

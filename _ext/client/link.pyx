@@ -316,7 +316,8 @@ cdef class Link:
         self.state = OPEN
         self.since = now
         self.predates_items = "formats" not in item[2]
-        ops = item[2].get("ops")
+        ops, region = item[2].get("ops"), item[2].get("region")
+        self.region = region if type(region) is str else None
         self.ops = frozenset([op for op in ops if type(op) is int] if isinstance(ops, list) else ())
         for ticket in PyDict_Values(self.queue) if self.predates_items else ():
             if _is_for_items(ticket.request):

@@ -6,6 +6,7 @@ cdef class RingMap:
     cdef readonly tuple addresses
     cdef readonly frozenset dead
     cdef readonly frozenset slow
+    cdef readonly frozenset remote
     cdef readonly dict named
     cdef int shift                  # of a position, to its partition; 64: there is one partition
     cdef int replicas

@@ -8,6 +8,7 @@ class RingMap:
     addresses: tuple[str, ...]
     dead: frozenset[str]
     slow: frozenset[str]
+    remote: frozenset[str]
     named: dict[str, str]
     def __init__(self, result: Any, zone: str | None = None) -> None: ...
     @property

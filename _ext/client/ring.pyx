@@ -28,6 +28,7 @@ cdef class RingMap:
         addresses: the addresses of all nodes, dead ones too.
         dead: the addresses of nodes that the answering node cannot reach.
         slow: the addresses of nodes that it finds slow or unable to write. They come last among a key's replicas.
+        remote: the addresses of the nodes in other regions, which the other attributes leave out.
         named: name of a node, or its id in hex → its address.
 
     Raises:
@@ -41,6 +42,7 @@ cdef class RingMap:
         self.dead = frozenset([str(node["address"]) for node in nodes if node.get("alive") is False])
         self.slow = frozenset([str(node["address"]) for node in nodes if node.get("slow") or node.get("full")])
         if injected("update-at-full-disk"): self.slow = frozenset()
+        self.remote = frozenset([str(node["address"]) for node in result.get("remote_nodes", ())])
         self.named = {str(node.get("name")): str(node["address"]) for node in nodes}
         self.named.update({node["id"].hex(): str(node["address"]) for node in nodes if isinstance(node.get("id"), bytes)})
         self.shift = 65 - partitions.bit_length()
@@ -114,10 +116,14 @@ def _checked(result):
         raise PeerProtocolError("a ring must have a power of two of partitions")
     if not isinstance(replicas, int) or not 1 <= replicas <= REPLICAS_MAX_COUNT:
         raise PeerProtocolError("a ring must have 1..8 replicas")
-    if not isinstance(nodes, list) or not all(
-        [isinstance(node, dict) and isinstance(node.get("address"), str) for node in nodes]
-    ):
+    if not (_are_nodes(nodes) and _are_nodes(result.get("remote_nodes", []))):
         raise PeerProtocolError("a ring must list its nodes")
     if not isinstance(table, bytes) or len(table) != 2 * partitions * replicas:
         raise PeerProtocolError("the table of a ring must have 2 bytes per seat")
     return version, partitions, replicas, table, nodes
+
+
+cdef bint _are_nodes(nodes) except -1:
+    return isinstance(nodes, list) and all(
+        [isinstance(node, dict) and isinstance(node.get("address"), str) for node in nodes]
+    )

@@ -16,7 +16,7 @@ cdef class Replica(Records):
     cdef readonly Trees trees
     cdef readonly GarbageCollector gc
     cdef bint started
-    cdef bytearray own              # per partition the seats that this node serves, as bits
+    cdef bytearray own              # per partition whether this node serves a seat
     cdef bytearray given            # per partition the mode that it has while this node serves no seat of it
     cdef readonly uint64_t epoch
     cdef uint64_t epoch_written     # the GC epoch in the store, at least `epoch`, which follows once this is on disk

@@ -131,8 +131,8 @@ cdef class Replica(Records):
             seats: per partition the seats that this node serves, as bits.
         """
         cdef Py_ssize_t partition
-        self.own[:] = seats
         for partition in range(self.partitions):
+            self.own[partition] = seats[partition] != 0
             self._settle_mode(partition)
         self.journal.recover(self.gc.index.clearance())
         self.trees.start()
@@ -280,14 +280,15 @@ cdef class Replica(Records):
     def take_modes(self, modes, seats=None):
         """Apply what `put_mode` has written, ``{partition: mode}``, and new *seats* (as for `start`) if given."""
         cdef Py_ssize_t partition
-        cdef bytes before, after
+        cdef bint is_seated
         for partition, mode in modes.items():
             self.given[partition] = mode
         changed = set(modes)
-        if seats is not None:
-            before, after = bytes(self.own), bytes(seats)
-            self.own[:] = seats
-            changed.update([partition for partition in range(self.partitions) if before[partition] != after[partition]])
+        for partition in range(0 if seats is None else self.partitions):
+            is_seated = seats[partition]
+            if self.own[partition] != is_seated:
+                self.own[partition] = is_seated
+                changed.add(partition)
         for partition in sorted(changed):
             self._settle_mode(partition)
 

@@ -483,7 +483,7 @@ cdef class Agreement(NodeOperation):
 
     cdef bint is_home(self) except -1:
         """Whether no other node is the key's home."""
-        cdef Peer home = self.proposer.homes.home(self.partition)
+        cdef Peer home = self.proposer.homes.atomic_home(self.partition)
         return home is None or home.me
 
     cdef bint follows(self) except -1:

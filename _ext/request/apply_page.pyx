@@ -52,6 +52,7 @@ from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport item_start
 from dynafast._ext.request.acceptor cimport is_proposal, vote
 from dynafast._ext.request.coordinator cimport Coordinator
+from dynafast._ext.request.counting cimport seats_to_wire
 from dynafast._ext.request.rules cimport rank_once
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.states cimport IS_COLLECTION, KEEPS_VALUE, State, StatePage, Value, is_live, read_value
@@ -334,13 +335,14 @@ cdef class PageBatch:
         return with_register(register, self.ballot + 1, now)
 
     def heard(self, Peer peer not None, list indexes not None, list results not None):
-        cdef bytes stated
         cdef list records                   # None in the second step
         cdef tuple before = None, after = None
         cdef bint is_enough = False, has_record = False
         cdef Py_ssize_t n, i
         cdef int seats = 0
         stated, records = results
+        if not isinstance(stated, (bytes, list)):
+            raise TypeError("the seats in a response to LOAD must be bytes or a list")
         if len(stated) != len(indexes) or (records is not None and len(records) != len(indexes)):
             raise ValueError("a response to LOAD must have a result for each key")
         holders = None
@@ -381,7 +383,7 @@ cdef class _Seat:
 
     cdef Replica replica
     cdef list keys
-    cdef bytearray seats            # for each key; 0: no vote
+    cdef list seats                 # for each key; 0: no vote
     cdef list stored                # for each key: its stored bytes; b"": it has none; None: unknown
     cdef list written
     cdef Py_ssize_t size            # of all that has been read
@@ -390,7 +392,7 @@ cdef class _Seat:
         cdef Py_ssize_t i, start = 0, partition
         cdef bytes before = b""
         self.replica, self.keys, self.written = coordinator.replica, keys, []
-        self.seats, self.stored = bytearray(len(keys)), [None] * len(keys)
+        self.seats, self.stored = [0] * len(keys), [None] * len(keys)
         for key in keys:
             if type(key) is not bytes or len(<bytes>key) <= POSITION_SIZE or <bytes>key <= before:
                 raise ValueError("the object keys must ascend")
@@ -492,7 +494,7 @@ def prepare(Coordinator coordinator not None, uint64_t ballot, list keys not Non
                 seat.keep(keys[i], held, voted, &local)
     finally:
         seat.commit()
-    return [bytes(seat.seats), records]
+    return [seats_to_wire(seat.seats, coordinator.view.replicas), records]
 
 
 def accept(Coordinator coordinator not None, list keys not None, list records not None):
@@ -526,4 +528,4 @@ def accept(Coordinator coordinator not None, list keys not None, list records no
                 seat.keep(key, held, record, &local)
     finally:
         seat.commit()
-    return [bytes(seat.seats), None]
+    return [seats_to_wire(seat.seats, coordinator.view.replicas), None]

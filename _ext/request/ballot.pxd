@@ -1,10 +1,11 @@
 """See ``_ext/request/ballot.pyx``."""
 
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.data.atomic cimport ChangeOutcome, Register
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.counting cimport SeatMask
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.table cimport Deferred, NodeOperation, RequestTable
 from dynafast._ext.wire.connection cimport Connection
@@ -15,7 +16,7 @@ cdef class Ballot
 
 cdef class OwnVote(NodeOperation):
     cdef Ballot ballot
-    cdef uint8_t seats
+    cdef SeatMask seats
 
 
 cdef class Ballot(Quorum):
@@ -29,7 +30,7 @@ cdef class Ballot(Quorum):
     cdef int ask_others(self) except -1
     cdef OwnVote own_vote(self)
     cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept
-    cdef int heard(self, int place, uint8_t seats, Record record) except -1
+    cdef int heard(self, int place, SeatMask seats, Record record) except -1
 
 
 cdef class ChangeRequest(NodeOperation):

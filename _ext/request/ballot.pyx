@@ -4,7 +4,7 @@ from dynafast.errors import RefusedError
 from dynafast.protocol import ATOMIC_PREFIX
 
 from cpython.bytes cimport PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.codec cimport (
     ARRAY,
@@ -25,12 +25,13 @@ from dynafast._ext.invariants cimport violated
 from dynafast._ext.pools cimport pool
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, waited
 from dynafast._ext.request.counting cimport (
+    ANY_SEAT,
+    SeatMask,
     Votes,
     add_vote,
     begin_votes,
     count_votes,
-    hosts_needed,
-    majority as majority_of,
+    hosts_to_agree,
     reaches,
     seats_to_agree,
 )
@@ -60,7 +61,6 @@ cdef class Ballot(Quorum):
 
     cdef int open(self, RequestTable table, bytes object_key, int64_t deadline_ns) except -1:
         """Begin to ask: fill in the seats. Raises RefusedError if this node serves none of them itself."""
-        cdef int replicas = table.view.replicas, quorum = majority_of(replicas)
         if self.table is not None:
             violated("a ballot would be used twice")
         self.table = table
@@ -69,9 +69,10 @@ cdef class Ballot(Quorum):
         self.partition = table.replica.partition_of(object_key)
         if table.view.mine(self.partition) == 0:
             raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
+        self.view = table.view
         self.enter_holders()
-        self.wanted = seats_to_agree(quorum, self.hosts, replicas)
-        self.need = hosts_needed(quorum, self.hosts)
+        self.wanted = seats_to_agree(self.hosts, table.view.replicas, table.local_view.replicas)
+        self.need = hosts_to_agree(self.hosts, table.local_view.replicas)
         self.records = [None] * self.count
         return table.enlist_until(self, deadline_ns)
 
@@ -97,7 +98,7 @@ cdef class Ballot(Quorum):
                 add_vote(&votes, slot.host, slot.expected)
         return reaches(count_votes(&votes), self.wanted, self.need)
 
-    cdef int heard(self, int place, uint8_t seats, Record record) except -1:
+    cdef int heard(self, int place, SeatMask seats, Record record) except -1:
         """Count an answer: *record* is what the node had; None: nothing, or it does not matter."""
         cdef Slot *slot = &self.slots[place]
         if slot.state == ASKED:
@@ -149,7 +150,9 @@ cdef class Ballot(Quorum):
             if isinstance(epoch, int) and 0 < epoch < 2**63:
                 self.told_epoch = max(self.told_epoch, <uint64_t>epoch)
             return self.fail(place)
-        if op not in (FETCHED, STORED) or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &number):
+        if op not in (FETCHED, STORED) or not (read_uint(rest, &seats) and seats <= ANY_SEAT):
+            return self.fail(place)
+        if not read_uint(rest, &number):
             return self.fail(place)
         who.answered(self.table.now_ns - self.slots[place].sent_ns)
         if op == STORED or read_null(rest):
@@ -160,7 +163,7 @@ cdef class Ballot(Quorum):
                 return self.fail(place)     # this node has told of none
         else:
             record = decode_record(PyBytes_FromStringAndSize(<const char *>rest.at, rest.end - rest.at))
-        return self.heard(place, <uint8_t>seats, record)
+        return self.heard(place, <SeatMask>seats, record)
 
 
 cdef class OwnVote(NodeOperation):

@@ -99,30 +99,35 @@ cdef class Coordinator(RequestTable):
         store: a `dynafast.storage.interface.Store`.
         replica: what this node keeps in *store*.
         view: which nodes serve each partition.
+        local_view: the same for this node's region; *view* itself in a cluster without regions.
         me: this node.
         cluster: the cluster's id, which is part of the checksums of contexts.
         boot: a random number, new at every start (the actor rule).
         random64: returns a random integer in 0..2**64-1.
         read_quorum, write_quorum: R and W for requests that do not give them.
+        local_quorum: how many seats of this region a quorum over all regions must include.
         group: whether to acknowledge writes only after a sync (durability ``group``).
         commands: runs the commands of Redis clients on an atomic key: the *function* of a `Change`.
         clock: the clock of this node.
     """
 
     def __init__(
-        self, *, node, store, Replica replica not None, View view not None, Peer me not None, bytes cluster not None,
-        uint64_t boot, random64, int read_quorum, int write_quorum, bint group, Clock clock not None, commands=None,
+        self, *, node, store, Replica replica not None, View view not None, View local_view not None, Peer me not None,
+        bytes cluster not None, uint64_t boot, random64, int read_quorum, int write_quorum, int local_quorum,
+        bint group, Clock clock not None, commands=None,
     ):
         self.commands = commands
         self.node = node
         self.replica = replica
         replica.boot = boot
         self.view = view
+        self.local_view = local_view
         self.me = me
         self.seal = context_seal(cluster)
         self.random64 = random64
         self.read_quorum = read_quorum
         self.write_quorum = write_quorum
+        self.local_quorum = local_quorum
         self.group = group
         self.clock = clock
         self.pending = Pending()
@@ -155,7 +160,7 @@ cdef class Coordinator(RequestTable):
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         cdef uint64_t position = position_in(self, key)
         cdef Py_ssize_t partition = self.view.locate(position)
-        if self.view.mine(partition):
+        if self.local_view.mine(partition):
             return self.reader.coordinate(conn, id, key, position, options)
         return self.relayer.get(conn, id, key, partition, options)
 

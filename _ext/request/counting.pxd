@@ -1,18 +1,22 @@
 """See ``_ext/request/counting.pyx``."""
 
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport uint16_t, uint64_t
+
+ctypedef uint16_t SeatMask          # seats of one partition, as bits
 
 
 cdef enum:
+    SEATS_MAX = 9                   # of a partition (dynafast.limits.SEATS_MAX_COUNT)
+    ANY_SEAT = 0x1FF                # the mask with all of these
     COUNTED_MAX = 64                # votes in one count
 
 
 cdef struct Votes:
     int count
-    uint8_t seats                   # of all votes, as bits
+    SeatMask seats                  # of all votes
     uint64_t hosts_seen             # as bits. Two hosts may get the same bit, which only makes counting slower
     uint64_t overlap                # 0 in the usual case: each vote has a single seat and a host of its own
-    uint8_t[COUNTED_MAX] masks
+    SeatMask[COUNTED_MAX] masks
     int[COUNTED_MAX] hosts
 
 
@@ -24,12 +28,14 @@ cdef struct Tally:
 
 cpdef int majority(int replicas) noexcept
 cpdef int overlapping(int quorum, int replicas) noexcept
-cdef int seats_to_agree(int wanted, int hosts, int replicas) noexcept
-cdef int match_seats(const uint8_t *masks, const int *hosts, int count) noexcept
+cpdef int hosts_to_agree(int hosts, int local_replicas) noexcept
+cdef int seats_to_agree(int hosts, int replicas, int local_replicas) noexcept
+cdef int match_seats(const SeatMask *masks, const int *hosts, int count) noexcept
 cdef tuple missing(Tally tally, int wanted, int needed)
+cdef object seats_to_wire(list seats, int replicas)
 
 
-cdef inline int count_bits(uint8_t mask) noexcept:
+cdef inline int count_bits(SeatMask mask) noexcept:
     cdef int count = 0
     while mask:
         mask &= mask - 1
@@ -41,7 +47,7 @@ cdef inline void begin_votes(Votes *votes) noexcept:
     votes.count = votes.seats = votes.hosts_seen = votes.overlap = 0
 
 
-cdef inline void add_vote(Votes *votes, int host, uint8_t mask) noexcept:
+cdef inline void add_vote(Votes *votes, int host, SeatMask mask) noexcept:
     """Add one of at most `COUNTED_MAX` votes, unless it has no seat."""
     cdef uint64_t bit = <uint64_t>1 << (host & 63)
     if mask:

@@ -12,10 +12,15 @@ second host, both must respond.
 
 Agreements and copies are stricter: if fewer than Q hosts serve the partition, they need all N seats.
 
+With regions, an agreement needs a majority of all seats, but only a majority of their hosts. For example, three hosts
+keep the six seats of two regions while one is empty. Any two of them can agree.
+
 May not: decide whose response counts, such as that of a fallback.
 """
 
-from dynafast._ext.request.view cimport SEATS_MAX
+from dynafast.limits import SEATS_MAX_COUNT
+
+assert SEATS_MAX == SEATS_MAX_COUNT and ANY_SEAT + 1 == 1 << SEATS_MAX, "The C constants must agree with limits.py."
 
 
 cpdef int majority(int replicas) noexcept:
@@ -28,9 +33,14 @@ cpdef int overlapping(int quorum, int replicas) noexcept:
     return replicas - quorum + 1
 
 
-cdef int seats_to_agree(int wanted, int hosts, int replicas) noexcept:
-    """Return how many seats the stricter rule needs, if *hosts* serve the partition."""
-    return wanted if hosts >= wanted else replicas
+cpdef int hosts_to_agree(int hosts, int local_replicas) noexcept:
+    """Return on how many distinct hosts the seats of an agreement must be, if *hosts* serve the partition."""
+    return hosts_needed(majority(max(hosts, local_replicas)), hosts)
+
+
+cdef int seats_to_agree(int hosts, int replicas, int local_replicas) noexcept:
+    """Return how many of all *replicas* seats an agreement needs, if *hosts* serve the partition."""
+    return majority(replicas) if hosts >= majority(local_replicas) else replicas
 
 
 cdef tuple missing(Tally tally, int wanted, int needed):
@@ -40,7 +50,12 @@ cdef tuple missing(Tally tally, int wanted, int needed):
     return (needed, tally.replicas) if tally.replicas < needed else (wanted, tally.seats)
 
 
-cdef bint _seat_host(const uint8_t *masks, int host, int *holder, int *visited) noexcept:
+cdef object seats_to_wire(list seats, int replicas):
+    """Return the masks with which a node has voted on a page of keys: as a byte each, if that is wide enough."""
+    return bytes(seats) if replicas <= 8 else seats
+
+
+cdef bint _seat_host(const SeatMask *masks, int host, int *holder, int *visited) noexcept:
     """Kuhn's augmenting step: find a seat for *host*; if necessary, move earlier hosts to other seats of theirs."""
     cdef int seat
     for seat in range(SEATS_MAX):
@@ -52,12 +67,12 @@ cdef bint _seat_host(const uint8_t *masks, int host, int *holder, int *visited) 
     return False
 
 
-cdef int match_seats(const uint8_t *masks, const int *hosts, int count) noexcept:
+cdef int match_seats(const SeatMask *masks, const int *hosts, int count) noexcept:
     """Return the largest number of distinct seats on distinct hosts: a matching of hosts with seats.
 
     *count* is at most COUNTED_MAX.
     """
-    cdef uint8_t[COUNTED_MAX] merged
+    cdef SeatMask[COUNTED_MAX] merged
     cdef int[COUNTED_MAX] names
     cdef int[SEATS_MAX] holder
     cdef int i, j, distinct = 0, total = 0, visited
@@ -87,7 +102,7 @@ cdef Tally _count_pairs(pairs) except *:
     for host, mask in pairs:
         if votes.count == COUNTED_MAX:
             raise ValueError(f"at most {COUNTED_MAX} answers")
-        add_vote(&votes, host, mask & 0xFF)     # a peer may state any number
+        add_vote(&votes, host, mask & ANY_SEAT)     # a peer may state any number
     return count_votes(&votes)
 
 
@@ -103,4 +118,10 @@ def shortfall(votes, int wanted, int hosts):
 
 def has_seats(votes, int wanted, int hosts, int replicas):
     """Whether *votes* are a quorum by the stricter rule."""
-    return reaches(_count_pairs(votes), seats_to_agree(wanted, hosts, replicas), hosts_needed(wanted, hosts))
+    return reaches(_count_pairs(votes), wanted if hosts >= wanted else replicas, hosts_needed(wanted, hosts))
+
+
+def can_agree(votes, int hosts, int replicas, int local_replicas):
+    """Whether *votes* are enough for an agreement on an atomic key."""
+    cdef int seats = seats_to_agree(hosts, replicas, local_replicas)
+    return reaches(_count_pairs(votes), seats, hosts_to_agree(hosts, local_replicas))

@@ -130,7 +130,7 @@ cdef class DotIssuer:
         if injected("trim-early"): return wrong.trimmed(record)
         if injected("nameless-version"): return Record(record.context, record.versions)
         if injected("sweep-while-split"): return record
-        if version.size < 0 and self.table.may_be_split():
+        if version.size < 0 and (self.table.local_view is not self.table.view or self.table.may_be_split()):
             record.last = UINT64_MAX        # the other side may extend the value, so only agreed GC may take this away
         return record
 

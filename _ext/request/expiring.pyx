@@ -30,11 +30,12 @@ from dynafast._ext.data.record cimport Local, Record, decode_record, put_record
 from dynafast._ext.request.acceptor cimport is_proposal, may_promise, vote
 from dynafast._ext.request.agreement cimport release
 from dynafast._ext.request.coordinator cimport Coordinator
+from dynafast._ext.request.counting cimport SeatMask, seats_to_wire
 
 __all__ = ["Proposal", "accept", "promise"]
 
 
-cdef inline uint8_t _seats(Coordinator coordinator, bytes key) noexcept:
+cdef inline SeatMask _seats(Coordinator coordinator, bytes key) noexcept:
     return coordinator.view.mine(coordinator.replica.partition_of(key)) if is_atomic(key) else 0
 
 
@@ -107,9 +108,9 @@ cdef class Proposal:
 def promise(Coordinator coordinator not None, list keys not None, uint64_t ballot, bytes states not None):
     """Promise *ballot* where this node has accepted the given state. Raises StoreError, ValueError.
 
-    Returns a byte for each key: the seats with which this node has voted, or 0.
+    Returns for each key the seats with which this node has voted, or 0.
     """
-    cdef bytearray seats = bytearray(len(keys))
+    cdef list seats = [0] * len(keys)
     cdef bint is_full = coordinator.replica.disk.full, matches
     cdef Record held, record
     cdef Local local
@@ -133,12 +134,12 @@ def promise(Coordinator coordinator not None, list keys not None, uint64_t ballo
             seats[i] = _seats(coordinator, key)
     finally:
         commit_from_reserve(coordinator.replica, can_wait=True)
-    return bytes(seats)
+    return seats_to_wire(seats, coordinator.view.replicas)
 
 
 def accept(Coordinator coordinator not None, list keys not None, list records not None):
     """Accept encoded *records* without a value, one for each key. Otherwise as `promise`."""
-    cdef bytearray seats = bytearray(len(keys))
+    cdef list seats = [0] * len(keys)
     cdef Record held, record, voted
     cdef Local local
     cdef Py_ssize_t i
@@ -160,4 +161,4 @@ def accept(Coordinator coordinator not None, list keys not None, list records no
             seats[i] = _seats(coordinator, key)
     finally:
         commit_from_reserve(coordinator.replica, can_wait=False)
-    return bytes(seats)
+    return seats_to_wire(seats, coordinator.view.replicas)

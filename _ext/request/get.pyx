@@ -18,12 +18,13 @@ from dynafast._ext.data.record cimport Local, Record, close_context, decode_reco
 from dynafast._ext.keys cimport name_offset
 from dynafast._ext.pools cimport pool
 from dynafast._ext.request.activity cimport DISK, Cause
-from dynafast._ext.request.counting cimport count_bits
+from dynafast._ext.request.counting cimport ANY_SEAT, count_bits
 from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
 from dynafast._ext.request.quorum cimport (
     ASKED,
     DONE,
     FAILED,
+    FLAG_ELSEWHERE,
     FLAG_FORWARDED,
     FLAG_SPLIT,
     FLAG_TOUCH,
@@ -62,7 +63,7 @@ cdef inline int _put_found(Buffer out, RequestTable table, bytes key, Record fou
     if injected("delete-nothing"): return 0
     if table.may_be_split() or (table.has_ranks and get is not None and not _is_unanimous(get)):
         return FLAG_SPLIT
-    return 0
+    return 0 if table.local_view is table.view else FLAG_ELSEWHERE
 
 
 cdef bint _is_unanimous(Get get) noexcept:
@@ -120,7 +121,8 @@ cdef class Reader(Outcome):
         cdef Record own = None
         cdef Local local
         if wanted == 1 or (
-            len(<tuple>table.view.holders[partition]) == 1 and wanted <= count_bits(table.view.mine(partition))
+            len(<tuple>table.local_view.holders[partition]) == 1
+            and wanted <= count_bits(table.local_view.mine(partition))
         ):
             try:
                 own = table.borrow(object_key_of(position, key), &local)
@@ -210,7 +212,7 @@ cdef class Get(Quorum):
     cdef bint may_spare(self) noexcept:
         """Whether to ask only some replicas: each has one seat, all are up, and this get is not in the sample."""
         cdef int i, done = 0
-        if not self.need < self.hosts == self.count == self.table.view.replicas or self.primaries > self.need:
+        if not self.need < self.hosts == self.count == self.view.replicas or self.primaries > self.need:
             return False
         for i in range(self.count):
             if self.slots[i].state == FAILED:
@@ -318,7 +320,7 @@ cdef class Get(Quorum):
         if place < 0 or self.slots[place].state != ASKED:
             return 0
         slot = &self.slots[place]
-        if op != FETCHED or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &epoch):
+        if op != FETCHED or not read_uint(rest, &seats) or seats > ANY_SEAT or not read_uint(rest, &epoch):
             return self.fail(place)
         who.answered(self.table.now_ns - slot.sent_ns)
         if read_bool(rest, &same):
@@ -338,9 +340,9 @@ cdef class Get(Quorum):
                 self.epoch = epoch
         slot.state = DONE
         slot.done_ns = self.table.now_ns
-        slot.stated = <uint8_t>seats
+        slot.stated = seats & self.scope
         slot.kept = slot.target >= 0
-        if seats == 0 and slot.target < 0:
+        if slot.stated == 0 and slot.target < 0:
             slot.state = FAILED             # it lost its seat: its record is merged, but its response does not count
             self.reroute()
         if self.slots[place].digest != self.digest:
@@ -352,7 +354,7 @@ cdef class Get(Quorum):
         cdef Slot *slot = &self.slots[self.place(self.table.me)]
         slot.state = DONE
         slot.done_ns = self.table.now_ns
-        slot.stated = self.table.view.mine(self.partition)
+        slot.stated = self.table.view.mine(self.partition) & self.scope
         slot.kept = slot.target >= 0
         if record.entry_count:
             self.digest = slot.digest = record.hash()

@@ -135,6 +135,10 @@ cdef class Put(Replication):
             table, write.conn, write.id, write.key, write.position, options.need or table.write_quorum,
             options.primaries, options.strict,
         )
+        if options.durable > self.view.replicas:
+            self.span_regions()
+        elif self.view is not table.view:
+            self.enter_other_regions()
         if self.forwarded and is_relayed_by_a_replica(table, write):
             self.forwarded = False          # the client's ring map is right
         self.check_reachable()
@@ -317,7 +321,7 @@ cdef inline Record _describe(Attempt *attempt, Put put, Record known):
     attempt.far_future = ms_to_time(put.table.clock.steady_ms + MAX_OFFSET)
     if found is not None:
         attempt.asked = QUORUM if write.found_by_quorum else TOO_FEW
-    elif put.need <= 1 and put.wanted <= count_bits(put.table.view.mine(put.partition)):
+    elif put.need <= 1 and put.wanted <= count_bits(put.view.mine(put.partition)):
         attempt.asked, found = QUORUM, known
     if injected("bound-without-quorum") and found is None: attempt.asked, found = QUORUM, known
     if found is not None:

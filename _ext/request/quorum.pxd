@@ -1,13 +1,13 @@
 """See ``_ext/request/quorum.pyx``."""
 
 from cpython.object cimport PyObject
-from libc.stdint cimport int8_t, int64_t, uint8_t, uint64_t
+from libc.stdint cimport int8_t, int64_t, uint64_t
 
 from dynafast._ext.codec cimport Buffer
 from dynafast._ext.request.activity cimport Cause
-from dynafast._ext.request.counting cimport Tally
+from dynafast._ext.request.counting cimport SeatMask, Tally
 from dynafast._ext.request.table cimport NodeOperation, RequestTable
-from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport Connection
 
 
@@ -22,6 +22,7 @@ cdef enum:
     FLAG_NO_PRIMARY = 4
     FLAG_TOUCH = 8                  # a get has found a value without siblings, and all members know the option `touch`
     FLAG_SPLIT = 16                 # a get has found none, but a member that is out of reach may have one
+    FLAG_ELSEWHERE = 32             # a get has found none, but one may be on its way from another region
 
 
 cdef enum State:
@@ -32,15 +33,15 @@ cdef enum State:
 
 
 cdef struct Slot:                   # one node that a request asks
-    PyObject *peer                  # borrowed from `holders` or `others` of the request
+    PyObject *peer                  # borrowed from `holders`, `all_holders` or `others` of the request
     int host
     bint kept                       # DONE: the fallback stored the write as a hint, or has answered a read
     bint synced                     # DONE: the node has fsynced the write
     bint covered                    # not DONE, but a fallback or a hint makes up for it
     int8_t state
     int8_t target                   # of a fallback: index of the slot that it stands in for; else -1
-    uint8_t expected                # the node's seats, as this node's view has them; of a fallback, those of its target
-    uint8_t stated                  # the node's seats, as its answer states them
+    SeatMask expected               # the node's seats, as this node's view has them; of a fallback, those of its target
+    SeatMask stated                 # those of the request's `scope` that the node's response states
     uint64_t digest                 # of the record that the node answered to a get; 0: none
     int64_t sent_ns
     int64_t done_ns                 # when it became DONE
@@ -54,15 +55,19 @@ cdef class Quorum(NodeOperation):
     cdef bint replied
     cdef bytes key
     cdef Py_ssize_t partition
+    cdef View view                  # the local one for an ordinary key
+    cdef SeatMask scope             # the seats that count: those of `view`, unless the request spans regions
     cdef int wanted                 # distinct seats, as the client asked
     cdef int need                   # distinct seats on distinct hosts: `wanted`, or `hosts` if that is less
     cdef int wanted_primaries       # how many of `wanted` must answer themselves, not through fallbacks
     cdef int primaries              # how many of `need`, likewise
-    cdef int hosts                  # that serve the partition, as this node's view has it
+    cdef int hosts                  # that serve the partition, as `view` has it
+    cdef int remote_hosts           # that serve it in other regions; 0 unless the request spans regions
     cdef int64_t started_ns
     cdef int64_t arrived_ns         # before `started_ns` if the request was deferred
     cdef bint awaited_record        # it was deferred until its record was read
     cdef tuple holders              # the `Peer` objects of the first slots
+    cdef tuple all_holders          # those of all regions, if they have slots
     cdef list others                # those of further slots; None: there are none
     cdef Slot *slots                # `usual`, or owned; freed in __dealloc__
     cdef Slot[SLOTS_USUAL] usual
@@ -76,13 +81,17 @@ cdef class Quorum(NodeOperation):
     cdef int move_slots(self) except -1
     cdef bint can_ask(self, Peer who) noexcept
     cdef int place(self, Peer who) noexcept
-    cdef int enter(self, Peer who, uint8_t expected, int target) except -2
+    cdef int enter(self, Peer who, SeatMask expected, int target) except -2
     cdef int enter_holders(self) except -1
+    cdef int enter_other_regions(self) except -1
+    cdef int span_regions(self) except -1
+    cdef int hosts_for(self, int wanted) noexcept
     cdef int enter_vacancies(self) except -1
     cdef int stand_in(self, int place) except -2
     cdef int count_in(self, State state) noexcept
-    cdef Tally tally(self, bint primaries, bint pending, bint synced) noexcept
+    cdef Tally tally(self, SeatMask scope, bint primaries, bint pending, bint synced) noexcept
     cdef int seats(self, bint primaries, bint pending, bint synced) noexcept
+    cdef bint has(self, int least, int wanted, bint pending, bint primaries, bint synced) noexcept
     cdef bint enough(self, bint primaries, bint pending) noexcept
     cdef object short_of(self, str what, int least, int wanted, bint pending, bint primaries, bint synced)
     cdef bint counted(self, int place) noexcept

@@ -4,6 +4,10 @@
 
 A change of the members takes no fallback away. A host that awaits a seat is a fallback like any other. A seat that has
 lost its owner gets one, as it did while that owner was down. And a host that is leaving is the last resort.
+
+With regions, a quorum of up to N counts only the seats of this node's region, and only those seats get fallbacks. A
+larger quorum *spans regions*. It counts all seats, and must include a local quorum and a node of another region.
+Without the first, ``r=4`` could miss a write that ``r=2`` must see.
 """
 
 from dynafast.errors import BadRequestError, UnavailableError
@@ -15,8 +19,10 @@ from libc.string cimport memcpy, memset
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
+from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
 from dynafast._ext.request.counting cimport (
+    SeatMask,
     Tally,
     Votes,
     add_vote,
@@ -28,7 +34,7 @@ from dynafast._ext.request.counting cimport (
     reaches,
 )
 from dynafast._ext.request.table cimport NodeOperation, RequestTable, log_if_slow, object_key_of
-from dynafast._ext.request.view cimport Peer, View
+from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport PEER, Connection
 
 
@@ -53,10 +59,9 @@ cdef class Quorum(NodeOperation):
         bint strict,
     ) except -1:
         """Fill in the nodes that a request asks: the partition's holders, and this node as a fallback if it is none."""
-        cdef View view = table.view
-        cdef Py_ssize_t partition = view.locate(position)
-        if need > view.replicas or primaries > view.replicas:
-            raise too_many(max(need, primaries), view.replicas)
+        cdef Py_ssize_t partition = table.view.locate(position)
+        if need > table.view.replicas or primaries > table.view.replicas:
+            raise too_many(max(need, primaries), table.view.replicas)
         self.table = table
         self.client = conn
         self.client_id = id
@@ -65,6 +70,10 @@ cdef class Quorum(NodeOperation):
         self.key = key
         self.object_key = object_key_of(position, key)
         self.partition = partition
+        if table.local_view is table.view or is_atomic(self.object_key):
+            self.view = table.view
+        else:
+            self.view = table.local_view
         self.enter_holders()
         self.wanted = need
         self.need = hosts_needed(need, self.hosts)
@@ -76,10 +85,12 @@ cdef class Quorum(NodeOperation):
             self.started_ns = table.now_ns
             self.arrived_ns = table.arrival()
             self.awaited_record = table.awaited_record
-        if view.mine(partition) == 0:
+        if self.view.mine(partition) == 0:
             if self.count == 0:
                 raise UnavailableError("no known node serves the key", {"needed": need, "reachable": 0})
             self.enter(table.me, self.slots[0].expected, target=0)
+        if max(need, primaries) > self.view.replicas:
+            self.span_regions()
         return 0
 
     cdef int check_reachable(self) except -1:
@@ -136,7 +147,7 @@ cdef class Quorum(NodeOperation):
                 return i
         return -1
 
-    cdef int enter(self, Peer who, uint8_t expected, int target) except -2:
+    cdef int enter(self, Peer who, SeatMask expected, int target) except -2:
         """Add a slot for a node to ask; return its index, or -1 if there is no room."""
         if self.count == SLOTS_MAX:
             return -1
@@ -149,9 +160,10 @@ cdef class Quorum(NodeOperation):
 
     cdef int enter_holders(self) except -1:
         """Fill in the nodes that serve the partition, and count their hosts."""
-        cdef const uint8_t *masks = self.table.view.row(self.partition)
-        cdef tuple holders = self.table.view.holders[self.partition]
+        cdef const SeatMask *masks = self.view.row(self.partition)
+        cdef tuple holders = self.view.holders[self.partition]
         cdef int i, j
+        self.scope = self.view.scope
         self.holders = holders
         self.others = None
         self.count = len(holders)
@@ -167,19 +179,47 @@ cdef class Quorum(NodeOperation):
                 self.hosts += 1
         return 0
 
+    cdef int enter_other_regions(self) except -1:
+        """Add the nodes that serve the seats of other regions. They count only if the request spans regions."""
+        cdef const SeatMask *masks = self.table.view.row(self.partition)
+        cdef int i, at
+        self.all_holders = self.table.view.holders[self.partition]
+        self.move_slots()
+        for i in range(len(self.all_holders)):
+            at = self.place(self.all_holders[i])
+            if at < 0 and self.count < SLOTS_MAX:
+                _fill(&self.slots[self.count], self, self.all_holders[i], masks[i], target=-1)
+                self.count += 1
+            elif at >= 0 and self.slots[at].target < 0:
+                self.slots[at].expected = masks[i]      # a local node may keep the seats of an empty region
+        return 0
+
+    cdef int span_regions(self) except -1:
+        """Let the seats of all regions count."""
+        cdef Peer peer
+        self.enter_other_regions()
+        self.scope = self.table.view.scope
+        self.remote_hosts = len({peer.host for peer in self.all_holders if peer.remote})
+        self.need = self.hosts_for(self.wanted)
+        self.primaries = self.hosts_for(self.wanted_primaries)
+        return 0
+
+    cdef int hosts_for(self, int wanted) noexcept:
+        """Return on how many distinct hosts *wanted* seats must be."""
+        return hosts_needed(wanted, self.hosts + (self.remote_hosts if wanted > self.view.replicas else 0))
+
     cdef int enter_vacancies(self) except -1:
         """If the holders have too few seats for the quorum, add a failed slot for each seat that lacks an owner."""
-        cdef View view = self.table.view
-        cdef uint8_t served = 0
+        cdef SeatMask served = 0
         cdef int i
         for i in range(self.count):
             served |= self.slots[i].expected
-        if count_bits(served) >= self.wanted:
+        if count_bits(served & self.view.scope) >= min(self.wanted, self.view.replicas):
             return 0
         for absent, seats in self.table.node.vacancies(self.partition):
             self.enter(absent, seats, target=-1)
-            self.hosts += self.hosts < view.most
-        self.need = hosts_needed(self.wanted, self.hosts)
+            self.hosts += self.hosts < self.view.most
+        self.need = self.hosts_for(self.wanted)
         return 0
 
     cdef int stand_in(self, int place) except -2:
@@ -187,13 +227,14 @@ cdef class Quorum(NodeOperation):
 
         Return the index of the fallback's slot, or -1 if there is no such host.
         """
+        cdef SeatMask seats = self.slots[place].expected & self.view.scope
         cdef Peer peer
-        if self.strict:
+        if self.strict or not seats:                    # a region that is cut off would use up the local fallbacks
             return -1
-        peer = _first_unasked(self, self.table.view.orders[self.partition])
+        peer = _first_unasked(self, self.view.orders[self.partition])
         if peer is None and self.needs_suspected():     # a leaving node is on no list: hints would delay its departure
-            peer = _first_unasked(self, self.table.view.peers)
-        return -1 if peer is None else self.enter(peer, self.slots[place].expected, target=place)
+            peer = _first_unasked(self, self.view.peers)
+        return -1 if peer is None else self.enter(peer, seats, target=place)
 
     cdef bint counted(self, int place) noexcept:
         """Whether the answer in a slot counts.
@@ -216,12 +257,13 @@ cdef class Quorum(NodeOperation):
 
     cdef int seats(self, bint primaries, bint pending, bint synced) noexcept:
         """Return the distinct seats on distinct hosts of `tally`."""
-        return self.tally(primaries, pending, synced).replicas
+        return self.tally(self.scope, primaries, pending, synced).replicas
 
-    cdef Tally tally(self, bint primaries, bint pending, bint synced) noexcept:
+    cdef Tally tally(self, SeatMask scope, bint primaries, bint pending, bint synced) noexcept:
         """Count the responses.
 
         Args:
+            scope: the seats to count.
             primaries: leave out fallbacks.
             pending: include nodes that may still answer, with the seats that this node's view has for them.
             synced: of the answers, include only those of nodes that have fsynced the write.
@@ -229,7 +271,7 @@ cdef class Quorum(NodeOperation):
         cdef Votes votes
         cdef Slot *slot
         cdef int i
-        cdef uint8_t mask
+        cdef SeatMask mask
         begin_votes(&votes)
         for i in range(self.count):
             slot = &self.slots[i]
@@ -243,7 +285,7 @@ cdef class Quorum(NodeOperation):
                 (pending and slot.state == ASKED) or (self.counted(i) and (slot.synced or not synced))
             ):
                 mask = slot.expected
-            add_vote(&votes, slot.host, mask)
+            add_vote(&votes, slot.host, mask & scope)
         if injected("count-nodes"): return Tally(votes.count, 8, self.count_in(DONE) + pending * self.count_in(ASKED))
         return count_votes(&votes)
 
@@ -258,6 +300,17 @@ cdef class Quorum(NodeOperation):
         """Whether a node may still answer."""
         return self.count_in(ASKED) > 0
 
+    cdef bint has(self, int least, int wanted, bint pending, bint primaries, bint synced) noexcept:
+        """Whether `tally` has *wanted* seats, of which *least* are on distinct hosts."""
+        cdef int local = self.table.local_quorum
+        if wanted <= self.view.replicas:
+            return reaches(self.tally(self.view.scope, primaries, pending, synced), wanted, least)
+        return (
+            reaches(self.tally(self.scope, primaries, pending, synced), wanted, least)
+            and reaches(self.tally(self.view.scope, primaries, pending, synced), local, self.hosts_for(local))
+            and _has_remote_vote(self, pending, synced)
+        )
+
     cdef bint enough(self, bint primaries, bint pending) noexcept:
         """Whether the answers make the quorum; with *primaries*, the part of it that may not come from fallbacks.
 
@@ -265,7 +318,7 @@ cdef class Quorum(NodeOperation):
         """
         cdef int least = self.primaries if primaries else self.need
         cdef int wanted = self.wanted_primaries if primaries else self.wanted
-        return least == 0 or reaches(self.tally(primaries, pending, synced=False), wanted, least)
+        return least == 0 or self.has(least, wanted, pending, primaries, synced=False)
 
     cdef bint met(self) noexcept:
         return self.enough(primaries=False, pending=False) and self.enough(primaries=True, pending=False)
@@ -284,12 +337,20 @@ cdef class Quorum(NodeOperation):
         )
 
     cdef object short_of(self, str what, int least, int wanted, bint pending, bint primaries, bint synced):
-        """Return the result of `lacking` if `seats` counts fewer than *least* hosts or *wanted* seats; else None."""
-        cdef Tally tally = self.tally(primaries, pending, synced)
+        """Return the result of `lacking` unless the request `has` that many seats and hosts; else None."""
+        cdef bint spans = wanted > self.view.replicas
+        cdef Tally tally = self.tally(self.scope if spans else self.view.scope, primaries, pending, synced)
         cdef tuple numbers = missing(tally, wanted, least)
+        cdef int local = self.table.local_quorum
         if tally.replicas < least <= min(tally.seats, tally.nodes):
             what = "distinct hosts"
-        return None if numbers is None else (what, *numbers)
+        if numbers is not None:
+            return (f"{what} across regions" if spans else what, *numbers)
+        if not spans:
+            return None
+        if not _has_remote_vote(self, pending, synced):
+            return f"{what} in another region", 1, 0
+        return self.short_of(f"{what} in this region", self.hosts_for(local), local, pending, primaries, synced)
 
     cdef int check_quorum(self) except -1:
         """Answer the client as soon as the outcome is certain. End the request when no node can answer any more."""
@@ -330,9 +391,8 @@ cdef class Quorum(NodeOperation):
 
     cdef int reroute(self) except -1:
         """Ask the nodes that serve the partition now, after a node answered that it has no seat any more."""
-        cdef View view = self.table.view
-        cdef const uint8_t *masks = view.row(self.partition)
-        cdef tuple holders = view.holders[self.partition]
+        cdef const SeatMask *masks = self.view.row(self.partition)
+        cdef tuple holders = self.view.holders[self.partition]
         cdef int i, at
         for i in range(len(holders)):
             at = self.place(holders[i])
@@ -436,12 +496,12 @@ cdef class Quorum(NodeOperation):
             slot = &self.slots[i]
             if (<Peer>slot.peer).me:
                 own_ns = slot.done_ns or now_ns
-            elif slot.state == DONE and (last == NULL or slot.done_ns > last.done_ns):
+            elif slot.state == DONE and slot.expected & self.scope and (last == NULL or slot.done_ns > last.done_ns):
                 last = slot
         silent_ns = now_ns if failed or last == NULL or last.done_ns < now_ns else last.sent_ns
         for i in range(self.count):
             slot = &self.slots[i]
-            if slot.state != DONE and 0 < slot.sent_ns < silent_ns:
+            if slot.state != DONE and 0 < slot.sent_ns < silent_ns and slot.expected & self.scope:
                 silent.append((<Peer>slot.peer).name)
         waits = [waited(self.own_work(), own_ns)]
         if silent:
@@ -459,13 +519,25 @@ cdef class Quorum(NodeOperation):
         return put_receipt(out, self.need, _primary_nodes(self, synced=False), fallbacks, synced, flags)
 
 
-cdef inline void _fill(Slot *slot, Quorum quorum, Peer who, uint8_t expected, int target) noexcept:
+cdef inline void _fill(Slot *slot, Quorum quorum, Peer who, SeatMask expected, int target) noexcept:
     memset(slot, 0, sizeof(Slot))
     slot.state = ASKED if quorum.can_ask(who) else FAILED
     slot.host = who.host
     slot.target = target
     slot.expected = expected
     slot.peer = <PyObject *>who
+
+
+cdef bint _has_remote_vote(Quorum quorum, bint pending, bint synced) noexcept:
+    """Whether a node of another region has responded for a seat, or no such node serves the partition."""
+    cdef Slot *slot
+    cdef int i
+    for i in range(quorum.count):
+        slot = &quorum.slots[i]
+        if (<Peer>slot.peer).remote:
+            if (pending and slot.state == ASKED) or (quorum.counted(i) and (slot.synced or not synced)):
+                return True
+    return quorum.remote_hosts == 0
 
 
 cdef Peer _first_unasked(Quorum quorum, tuple peers):

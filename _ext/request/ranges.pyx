@@ -11,20 +11,20 @@ even then it needs one primary: a part of a cart must not look like the whole.
 from dynafast.errors import RequestError, StoreError, UnavailableError
 from dynafast.protocol import Op, is_uint
 
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Cursor, decode_item, read_expect
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.activity cimport FSYNC, Cause
-from dynafast._ext.request.counting cimport seats_to_agree
+from dynafast._ext.request.counting cimport SeatMask, hosts_to_agree, seats_to_agree
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, silent_last
 from dynafast._ext.request.slices cimport DeferredSpan, Slice, Span, decode_slice, must_wait, read_slice
 from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable
-from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport ERROR, LARGE, OK, PEER, Connection
 
 cdef enum:
@@ -40,12 +40,13 @@ cdef class Query:
     cdef int begin(self, Connection conn, uint64_t id) except -1:
         """Coordinate the read, or relay it."""
         cdef RequestTable table = self.proposer.table
-        cdef Py_ssize_t partition = table.view.locate(self.span.position)
+        cdef View view = table.view if self.span.atomic else table.local_view
+        cdef Py_ssize_t partition = view.locate(self.span.position)
         cdef RangeRelay relay
         cdef Range read
         cdef DeferredRange later
         self.sloppy = self.fields[0] == _SLOPPY_RANGE
-        if table.view.mine(partition):
+        if view.mine(partition):
             if must_wait(table, self.span):
                 later = _deferred(self)
                 later.bind(table, conn, id, self.span.key, self.span.head)
@@ -63,7 +64,7 @@ cdef class Query:
             relay = RangeRelay.__new__(RangeRelay)
             relay.query, relay.client, relay.client_id, relay.memory = self, conn, id, table.memory
             relay.arrived_ns = self.arrived_ns
-            relay.left = silent_last(by_speed(table.view.holders[partition], self.span.atomic))
+            relay.left = silent_last(by_speed(view.holders[partition], self.span.atomic))
             table.enlist_until(relay, self.deadline_ns)
             relay.next()
         return 0
@@ -95,7 +96,8 @@ cdef class Range(Get):
         cdef RequestTable table = self.table
         cdef int mine = self.place(table.me)
         if self.query.span.atomic:
-            self.wanted = seats_to_agree(self.wanted, self.hosts, table.view.replicas)
+            self.wanted = seats_to_agree(self.hosts, table.view.replicas, table.local_view.replicas)
+            self.need = hosts_to_agree(self.hosts, table.local_view.replicas)
         self.slices = {}
         self.found = table.replica.nothing
         self.epoch = table.replica.epoch
@@ -166,6 +168,7 @@ cdef class Range(Get):
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef int64_t patience_ns
+        cdef int seats
         cdef int place = self.place(who)
         if place < 0 or self.slots[place].state != ASKED:
             return 0
@@ -176,13 +179,14 @@ cdef class Range(Get):
         result = decode_item(rest.at, rest.end - rest.at)
         if not isinstance(result, list) or len(result) < 4 or not is_uint(result[0]) or not is_uint(result[1]):
             raise ValueError("the result of SLICE must be [seats, epoch, complete, rows]")
-        if result[0] & 0xFF == 0 and self.slots[place].target < 0:      # it has no seat any more
+        seats = result[0] & self.scope
+        if seats == 0 and self.slots[place].target < 0:      # it has no seat any more
             self.reroute()
             return self.fail(place)
         if result[3] is True and self.own is not None:
-            self.count_slice(place, result[0] & 0xFF, self.own)
+            self.count_slice(place, seats, self.own)
             return self.check_quorum()
-        self.count_slice(place, result[0] & 0xFF, decode_slice(self.query.span, result[3], result[2] is True))
+        self.count_slice(place, seats, decode_slice(self.query.span, result[3], result[2] is True))
         self.epoch = min(self.epoch, <uint64_t>result[1])
         if not self.differs and self.query.span.atomic:
             patience_ns = DISPUTE_NS + 2 * (self.table.now_ns - self.arrived_ns)
@@ -194,7 +198,7 @@ cdef class Range(Get):
     cdef int count_slice(self, int place, int seats, Slice found) except -1:
         self.slots[place].state = DONE
         self.slots[place].done_ns = self.table.now_ns
-        self.slots[place].stated = <uint8_t>seats
+        self.slots[place].stated = seats & self.scope
         self.slots[place].kept = self.slots[place].target >= 0
         self.slices[place] = found
         return 0
@@ -243,7 +247,7 @@ cdef class Range(Get):
 
     cdef object chosen(self, dict records):
         """Return the record of an atomic item that a majority has, which may be the empty one; else None."""
-        cdef uint8_t[SLOTS_MAX] stated
+        cdef SeatMask[SLOTS_MAX] stated
         cdef Record nothing = self.table.replica.nothing, candidate
         cdef bint majority
         cdef int i

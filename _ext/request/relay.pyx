@@ -70,11 +70,11 @@ cdef bint relays_writes(RequestTable table, Connection conn, Py_ssize_t partitio
     otherwise wait for a stalled store.
     """
     cdef Peer peer
-    if conn.role_code == PEER or not table.view.mine(partition):
+    if conn.role_code == PEER or not table.local_view.mine(partition):
         return False
     if conn.fails_over and not table.backlog.store.pauses:
         return False
-    for peer in <tuple>table.view.holders[partition]:
+    for peer in <tuple>table.local_view.holders[partition]:
         if peer.reachable() and not peer.full:
             return True
     return False
@@ -84,11 +84,14 @@ cdef str no_majority(tuple holders):
     """Return the message for a request about an atomic key on which *holders* could not agree."""
     cdef Peer peer
     cdef int up = 0, full = 0
+    cdef str which = "replicas"
     for peer in holders:
+        if peer.remote:
+            which = "replicas in all regions"
         if peer.reachable():
             up += 1
             full += peer.full
-    message = f"a majority of the replicas cannot be reached: {up} of {len(holders)} {'is' if up == 1 else 'are'} up"
+    message = f"a majority of the {which} cannot be reached: {up} of {len(holders)} {'is' if up == 1 else 'are'} up"
     return f"{message}, but {full} cannot write" if full else message
 
 
@@ -168,7 +171,7 @@ cdef class Relayer:
         relay.key = key
         relay.options = options[0]
         relay.asked = []
-        relay.left = silent_last(by_speed(self.table.view.holders[partition], False))
+        relay.left = silent_last(by_speed(self.table.local_view.holders[partition], False))
         relay.need = min(options.need or self.table.read_quorum, self.table.view.most)
         relay.started_ns = self.table.now_ns
         relay.arrived_ns = self.table.arrival()

@@ -2,12 +2,15 @@
 
 A coordinator sends its whole merged record, never the new version alone, with the GC epoch that its node had when it
 read the record.
+
+The replicas in other regions get the same message as the local ones. If one of them cannot be reached, the coordinator
+keeps a hint for it.
 """
 
 from dynafast.errors import StoreError
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 cimport cython
 
@@ -15,7 +18,7 @@ from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item, put_uint, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.invariants cimport violated
-from dynafast._ext.request.counting cimport hosts_needed, reaches
+from dynafast._ext.request.counting cimport ANY_SEAT
 from dynafast._ext.request.messages cimport (
     DIRECT_MAX,
     STORED_KEPT,
@@ -38,6 +41,9 @@ from dynafast._ext.request.table cimport (
 from dynafast._ext.request.view cimport Peer, expect_response
 from dynafast._ext.wire.connection cimport DURABLE, ERROR, REPAIR, REPORT, STORED
 
+cdef enum:
+    REMOTE_PENDING_MAX = 16384      # with so many requests in flight, other regions get hints: half of a node's limit
+
 
 cdef class Replication(Quorum):
     """Responds after W acknowledgements, and continues until each replica, or a hint, has the write.
@@ -48,10 +54,13 @@ cdef class Replication(Quorum):
     cdef int full_disks(self) noexcept:
         cdef int i, full = 0
         for i in range(self.count):
-            full += (<Peer>self.slots[i].peer).full and not (<Peer>self.slots[i].peer).me
+            if self.slots[i].expected & self.scope:
+                full += (<Peer>self.slots[i].peer).full and not (<Peer>self.slots[i].peer).me
         return full
 
     cdef bint can_ask(self, Peer who) noexcept:
+        if who.remote and self.table.pending.count >= REMOTE_PENDING_MAX:   # a slow link must not block local writes
+            return False
         return who.reachable() and (who.me or not who.full)
 
     # ---- sending
@@ -182,7 +191,7 @@ cdef class Replication(Quorum):
         try:
             table.replica.add_hint(self.object_key, target.id)
         except StoreError:
-            pass                            # too many hints, or the disk refuses: anti-entropy brings the record
+            target.missed_ns = table.now_ns     # too many hints, or the disk refuses: anti-entropy brings the record
         return 0
 
     # ---- counting
@@ -207,7 +216,7 @@ cdef class Replication(Quorum):
         slot.done_ns = self.table.now_ns
         slot.synced = synced
         if slot.target < 0:
-            slot.stated = self.table.view.mine(self.partition)
+            slot.stated = self.table.view.mine(self.partition) & self.scope
         else:
             slot.kept = True
         return self.check_quorum()
@@ -227,11 +236,11 @@ cdef class Replication(Quorum):
                     return 0
             who.full = len(message) == 5 and message[2] == "store-error"    # until a heartbeat tells otherwise
             return self.fail(place)
-        if op != STORED or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &flags):
+        if op != STORED or not read_uint(rest, &seats) or seats > ANY_SEAT or not read_uint(rest, &flags):
             return self.fail(place)
         who.answered(self.table.now_ns - slot.sent_ns)
         if read_null(rest):
-            if not read_null(rest):
+            if not read_null(rest) and not who.remote:      # between regions, timestamps decide
                 self.compare(decode_record(PyBytes_FromStringAndSize(<const char *>rest.at, rest.end - rest.at)))
         else:
             message = decode_item(body.at, body.end - body.at)
@@ -239,13 +248,13 @@ cdef class Replication(Quorum):
             slot = &self.slots[place]       # `take_owners` may have moved the slots
         slot.state = DONE
         slot.done_ns = self.table.now_ns
-        slot.stated = <uint8_t>seats
+        slot.stated = seats & self.scope
         slot.synced = flags & STORED_SYNCED
         slot.kept = slot.target >= 0 and flags & STORED_KEPT
         if slot.target >= 0 and not slot.kept:
             slot.state = FAILED
             self.ask_fallback(place)
-        elif seats == 0 and slot.target < 0:
+        elif slot.stated == 0 and slot.target < 0 and not who.remote:
             self.reroute()
         return self.check_quorum()
 
@@ -255,7 +264,7 @@ cdef class Replication(Quorum):
         if not isinstance(owners, list):
             raise ValueError("owners must be a list")
         for owner in owners:
-            if not isinstance(owner, list) or len(owner) != 2 or type(owner[1]) is not int or not 0 < owner[1] < 256:
+            if not (isinstance(owner, list) and len(owner) == 2 and type(owner[1]) is int and 0 < owner[1] <= ANY_SEAT):
                 raise ValueError("owners must be [node id, seats]")
             peer = self.table.node.peers.get(owner[0]) if isinstance(owner[0], bytes) else None
             if peer is not None and self.place(peer) < 0:
@@ -275,9 +284,7 @@ cdef class Replication(Quorum):
     cdef bint synced_enough(self, bint pending) noexcept:
         """Whether enough nodes have synced the write (option dw). *pending*: count the responses that may come."""
         cdef int wanted = self.write.options.durable
-        return wanted == 0 or reaches(
-            self.tally(primaries=False, pending=pending, synced=True), wanted, hosts_needed(wanted, self.hosts)
-        )
+        return wanted == 0 or self.has(self.hosts_for(wanted), wanted, pending, primaries=False, synced=True)
 
     cdef bint hopeless(self) noexcept:
         return Quorum.hopeless(self) or not self.synced_enough(pending=True)
@@ -287,7 +294,7 @@ cdef class Replication(Quorum):
         """See `Quorum`; if nothing else is lacking, it is nodes that have fsynced the write."""
         cdef int wanted = self.write.options.durable
         return Quorum.lacking(self, pending) or self.short_of(
-            "synced replicas", hosts_needed(wanted, self.hosts), wanted, pending, primaries=False, synced=True
+            "synced replicas", self.hosts_for(wanted), wanted, pending, primaries=False, synced=True
         )
 
     # ---- responding

@@ -1,7 +1,8 @@
 """See ``_ext/request/responder.pyx``."""
 
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport uint64_t
 
+from dynafast._ext.request.counting cimport SeatMask
 from dynafast._ext.request.table cimport NodeOperation, RequestTable
 from dynafast._ext.wire.connection cimport Connection
 
@@ -9,7 +10,7 @@ from dynafast._ext.wire.connection cimport Connection
 cdef class Acknowledgement(NodeOperation):
     cdef Connection peer
     cdef uint64_t peer_id
-    cdef uint8_t seats
+    cdef SeatMask seats
     cdef bint kept
     cdef bint sync                  # whether it must wait for a sync
     cdef object owners              # the nodes that serve the partition, as [id, seats]; or None
@@ -20,7 +21,7 @@ cdef class Acknowledgement(NodeOperation):
 cdef class RecordResponse(NodeOperation):
     cdef Connection peer
     cdef uint64_t peer_id
-    cdef uint8_t seats
+    cdef SeatMask seats
     cdef uint64_t epoch
     cdef bint same                  # the other node has the same record
 

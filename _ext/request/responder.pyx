@@ -17,6 +17,7 @@ from dynafast._ext.data.record cimport Local, Record, Version, decode_record, fl
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.pools cimport pool
+from dynafast._ext.request.counting cimport SeatMask
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.table cimport (
     Deferred,
@@ -75,7 +76,7 @@ cdef int on_store(
 ) except -1:
     """Merge a record. *replaced*: of a REPLACE, the digest of the record from which it descends; else 0."""
     cdef Py_ssize_t partition = table.view.locate(leading_position(object_key))
-    cdef uint8_t seats = table.view.mine(partition)
+    cdef SeatMask seats = table.view.mine(partition)
     cdef uint8_t mode = table.replica.mode_at(partition)
     cdef uint64_t asked_target = target
     cdef Record incoming, merged, held = None
@@ -98,7 +99,7 @@ cdef int on_store(
     if target == table.me.number:
         target = 0
     if not target and mode in (NONE, GIVEN):    # sent here by an old view: a hint for a node that serves the key
-        holders = table.view.holders[partition]
+        holders = table.local_view.holders[partition] or table.view.holders[partition]
         for i in range(len(holders)):
             if not (<Peer>holders[i]).me and (target == 0 or (<Peer>holders[i]).reachable()):
                 target = (<Peer>holders[i]).number
@@ -270,7 +271,7 @@ cdef RecordResponse show_record(RequestTable table, Connection conn, uint64_t id
 
 
 cdef int _send_fetched(
-    RequestTable table, Connection conn, uint64_t id, uint8_t seats, uint64_t epoch, Record record, bint same
+    RequestTable table, Connection conn, uint64_t id, SeatMask seats, uint64_t epoch, Record record, bint same
 ) except -1:
     """Respond with FETCHED. *same*: the other node has the same record, so *record* may be None."""
     cdef Buffer out = table.scratch

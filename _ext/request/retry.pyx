@@ -120,7 +120,9 @@ cdef int inquire(RequestTable table, WriteRequest write) except -1:
     inquiry.found = table.replica.nothing
     inquiry.epoch, inquiry.least_epoch = table.replica.epoch, write.least_epoch
     if inquiry.insists:
-        need = overlapping(table.write_quorum, table.view.replicas)
+        need = overlapping(table.write_quorum, table.local_view.replicas)
+    elif need > table.local_view.replicas:      # the order of writes is a matter of their own region
+        need = table.local_quorum
     try:
         inquiry.start(table, write.conn, write.id, write.key, write.position, need, primaries=0, strict=True)
         inquiry.begin(write.options.deadline_ns, None)

@@ -62,7 +62,7 @@ cdef class Router:
         """Route a write as far as that is possible without the key's record."""
         cdef RequestTable table = self.table
         cdef const Options *options = &write.options
-        cdef bint is_replica = table.view.mine(write.partition) != 0
+        cdef bint is_replica = table.local_view.mine(write.partition) != 0
         if write.stays and (is_replica or not options.strict):
             return False
         if not is_replica or (table.me.full and relays_writes(table, write.conn, write.partition)):
@@ -175,7 +175,7 @@ cdef class PutRelay(Forward):
     cdef bint ask_another(self) except -1:
         """Ask the next replica. If none is left and none has done anything, coordinate the write here if possible."""
         cdef RequestTable table = self.table
-        cdef bint is_replica = table.view.mine(self.write.partition) != 0
+        cdef bint is_replica = table.local_view.mine(self.write.partition) != 0
         if self.send(self.next_reachable()):
             return True
         if self.is_retry or (table.me.full if is_replica else self.write.options.strict):
@@ -265,7 +265,7 @@ pool(PutRelay)
 cdef bint is_relayed_by_a_replica(RequestTable table, WriteRequest write) except -1:
     """Whether a write comes from a healthy replica of its key, which has only sent it home."""
     cdef Peer peer
-    for peer in <tuple>table.view.holders[write.partition]:
+    for peer in <tuple>table.local_view.holders[write.partition]:
         if peer.id == write.conn.peer:
             return table.ranks_once and not (peer.full or peer.slow)
     return False
@@ -290,7 +290,7 @@ cdef int _needed(PutRelay relay) noexcept:
 
 cdef list _other_replicas(RequestTable table, WriteRequest write):
     """Return the replicas to ask, the best last. From format 5 on, that is the key's home."""
-    cdef list replicas = by_speed(table.view.holders[write.partition], write.options.only or table.ranks_once)
+    cdef list replicas = by_speed(table.local_view.holders[write.partition], write.options.only or table.ranks_once)
     if table.me in replicas:
         replicas.remove(table.me)
     return replicas if write.options.only else silent_last(replicas)

@@ -166,12 +166,14 @@ cdef class NodeOperation(Operation):
 cdef class RequestTable(Handler):
     cdef readonly Replica replica
     cdef readonly View view
+    cdef View local_view            # that of this node's region, which serves ordinary keys; `view` if there are none
     cdef Peer me
     cdef object node
     cdef object random64
     cdef uint64_t seal              # of contexts, see `context_seal`
     cdef int read_quorum
     cdef int write_quorum
+    cdef int local_quorum           # the local seats that a quorum over all regions must include
     cdef bint group
     cdef public bint draining       # the node is shutting down, and takes no new requests
     cdef public bint starting       # the node does not know yet whether its folder is up to date, and takes none either

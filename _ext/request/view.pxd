@@ -1,12 +1,9 @@
 """Who serves which partition, as one node sees it. See ``_ext/request/view.pyx``."""
 
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
+from dynafast._ext.request.counting cimport SeatMask
 from dynafast._ext.wire.connection cimport Connection
-
-
-cdef enum:
-    SEATS_MAX = 8                   # replicas of a partition (dynafast.limits.REPLICAS_MAX_COUNT)
 
 
 cdef class Peer:
@@ -15,6 +12,7 @@ cdef class Peer:
     cdef readonly str name
     cdef public int host            # index of its host, which all nodes on one machine share
     cdef readonly bint me           # it is this node
+    cdef public bint remote         # it is in another region than this node
     cdef public Connection link     # the connection for requests to it; None: there is none
     cdef public bint suspected      # by this node's failure detector
     cdef public bint full           # its disk takes no writes
@@ -23,6 +21,7 @@ cdef class Peer:
     cdef public int64_t heard_ns    # when anything last came over the link
     cdef public int64_t owed_ns     # when it was sent the first request after `heard_ns`, if this is the later one
     cdef public int64_t silent_ns   # when it was last found silent
+    cdef public int64_t missed_ns   # when a write for it last got no hint, so that only anti-entropy can bring it
     cdef public double latency_ns   # of its answers on the request path, smoothed; 0: no answer yet
     cdef bint reachable(self) noexcept
     cdef int answered(self, int64_t took_ns) noexcept
@@ -50,11 +49,13 @@ cdef class View:
     cdef readonly list extras       # per partition the targets that serve no seat of it yet
     cdef readonly list orders       # per partition one peer for each host, in preference order
     cdef dict rows                  # each distinct row of these three, by itself
-    cdef bytearray masks            # SEATS_MAX per partition: the seats of each holder, as bits
-    cdef readonly bytearray own     # per partition the seats of this node, as bits
+    cdef SeatMask *masks            # SEATS_MAX per partition: the seats of each holder
+    cdef SeatMask *own_masks        # per partition the seats of this node
+    cdef readonly list own          # the same, for Python
+    cdef readonly SeatMask scope    # the seats that the view is about
     cdef int shift                  # position >> shift is the partition
-    cdef readonly int replicas      # N
-    cdef public int most            # the most distinct hosts that a quorum can need: at most N
+    cdef readonly int replicas      # their number
+    cdef public int most            # the most distinct hosts that a quorum can need: at most `replicas`
     cdef Py_ssize_t locate(self, uint64_t position) noexcept
-    cdef uint8_t mine(self, Py_ssize_t partition) noexcept
-    cdef const uint8_t *row(self, Py_ssize_t partition) noexcept
+    cdef SeatMask mine(self, Py_ssize_t partition) noexcept
+    cdef const SeatMask *row(self, Py_ssize_t partition) noexcept

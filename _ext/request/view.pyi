@@ -1,11 +1,12 @@
 from collections.abc import Sequence
-from typing import final
+from typing import Self, final
 
 from dynafast._ext.wire.connection import Connection
 
 @final
 class Peer:
     host: int
+    remote: bool
     link: Connection | None
     suspected: bool
     full: bool
@@ -14,6 +15,7 @@ class Peer:
     heard_ns: int
     owed_ns: int
     silent_ns: int
+    missed_ns: int
     latency_ns: float
     def __init__(self, *, id: bytes, name: str, host: int, me: bool = False) -> None: ...
     @property
@@ -30,7 +32,7 @@ class Peer:
 @final
 class View:
     most: int
-    def __init__(self, *, partitions: int, replicas: int) -> None: ...
+    def __new__(cls, *, partitions: int, replicas: int, first_seat: int = 0) -> Self: ...
     def set_peers(self, peers: Sequence[Peer], most: int) -> None: ...
     def set_row(
         self, partition: int, holders: Sequence[tuple[Peer, int]], extras: Sequence[Peer], order: Sequence[Peer]
@@ -45,6 +47,8 @@ class View:
     @property
     def orders(self) -> list[tuple[Peer, ...]]: ...
     @property
-    def own(self) -> bytearray: ...
+    def own(self) -> list[int]: ...
+    @property
+    def scope(self) -> int: ...
     @property
     def replicas(self) -> int: ...

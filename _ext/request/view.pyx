@@ -1,14 +1,18 @@
 """Which nodes serve each partition, and which are its fallbacks, as one node sees it.
 
-The node writes the rows of a `View` when members or seats change, and the request path reads them.
+The node writes the rows of a `View` when members or seats change, and the request path reads them. In a cluster
+with regions it keeps a second, *local* view, which has only the nodes and the seats of its own region.
 
 May not: send anything, or decide which nodes should serve a partition.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING
-from cpython.bytearray cimport PyByteArray_AS_STRING
+from cpython.mem cimport PyMem_Calloc, PyMem_Free
+from libc.stdint cimport uint8_t
+from libc.string cimport memcpy, memset
 
 from dynafast._ext.codec cimport load_be
+from dynafast._ext.request.counting cimport SEATS_MAX
 
 cdef enum:
     LINK_BACKLOG_MAX = 64 * 1024 * 1024   # a peer counts as unreachable while more bytes for it are unsent
@@ -56,30 +60,41 @@ cdef class View:
 
     Args:
         partitions: number of partitions, a power of two.
-        replicas: N.
+        replicas: the number of seats that each partition has in this view.
+        first_seat: the number of the first of them.
 
     Attributes:
         peers: all members.
-        holders: per partition the peers that serve a seat of it, in preference order, at most 8.
+        holders: per partition the peers that serve a seat of it, in preference order.
         extras: per partition the targets that serve no seat of it. They get every write, but do not count for quorums.
         orders: per partition one peer for each host, in preference order. Fallbacks are chosen from these.
         own: per partition the seats of this node, as bits.
-        most: the most distinct hosts that a quorum can need, 1..N.
+        scope: the seats of this view, as bits.
+        most: the most distinct hosts that a quorum can need, 1..*replicas*.
     """
 
-    def __init__(self, *, Py_ssize_t partitions, int replicas):
+    def __cinit__(self, *, Py_ssize_t partitions, int replicas, int first_seat=0):
         if partitions <= 0 or partitions & (partitions - 1):
             raise ValueError(f"the number of partitions must be a power of two, got {partitions}")
+        if not 0 <= first_seat < first_seat + replicas <= SEATS_MAX:
+            raise ValueError(f"a partition has 1 to {SEATS_MAX} seats, got {replicas} from number {first_seat} on")
         self.peers = ()
         self.holders = [()] * partitions
         self.extras = [()] * partitions
         self.orders = [()] * partitions
         self.rows = {}
-        self.masks = bytearray(SEATS_MAX * partitions)
-        self.own = bytearray(partitions)
+        self.masks = <SeatMask *>PyMem_Calloc((SEATS_MAX + 1) * partitions, sizeof(SeatMask))
+        if self.masks == NULL:
+            raise MemoryError
+        self.own_masks = self.masks + SEATS_MAX * partitions
+        self.own = [0] * partitions
+        self.scope = ((1 << replicas) - 1) << first_seat
         self.shift = 64 - (<object>partitions).bit_length() + 1
         self.replicas = replicas
         self.most = 1
+
+    def __dealloc__(self):
+        PyMem_Free(self.masks)
 
     def set_peers(self, peers, int most):
         """Set `peers` and `most`."""
@@ -91,40 +106,43 @@ cdef class View:
         """Replace the rows of one partition.
 
         Args:
-            holders: ``(peer, seats as bits)``, in preference order, at most 8.
+            holders: ``(peer, seats as bits)``, in preference order, at most one for each seat.
             extras: targets without a seat.
             order: one peer for each host, in preference order.
         """
         cdef Py_ssize_t place, first = SEATS_MAX * partition
-        cdef bytearray masks = bytearray(SEATS_MAX)
-        cdef int mine = 0
+        cdef SeatMask[SEATS_MAX] masks
+        cdef SeatMask mine = 0
         if not 0 <= partition < len(self.holders):
             raise IndexError(f"partition {partition} of {len(self.holders)}")
         if len(holders) > SEATS_MAX:
             raise ValueError(f"partition {partition} has more than {SEATS_MAX} holders")
+        memset(masks, 0, sizeof(masks))
         for place, (peer, seats) in enumerate(holders):
             masks[place] = seats
             if (<Peer?>peer).me:
                 mine = seats
-        self.masks[first:first + SEATS_MAX] = masks
-        self.own[partition] = mine
+        memcpy(self.masks + first, masks, sizeof(masks))
+        self.own[partition] = self.own_masks[partition] = mine
         self.holders[partition] = _shared(self, [peer for peer, _ in holders])
         self.extras[partition] = _shared(self, extras)
         self.orders[partition] = _shared(self, order)
 
     def seats(self, Py_ssize_t partition):
         """Return ``(peer, seats as bits)`` for each peer that serves *partition*, in preference order."""
+        if not 0 <= partition < len(self.holders):
+            raise IndexError(f"partition {partition} of {len(self.holders)}")
         cdef tuple row = self.holders[partition]
         return [(row[place], self.masks[SEATS_MAX * partition + place]) for place in range(len(row))]
 
     cdef Py_ssize_t locate(self, uint64_t position) noexcept:
         return 0 if self.shift == 64 else <Py_ssize_t>(position >> self.shift)
 
-    cdef uint8_t mine(self, Py_ssize_t partition) noexcept:
-        return (<const uint8_t *>PyByteArray_AS_STRING(self.own))[partition]
+    cdef SeatMask mine(self, Py_ssize_t partition) noexcept:
+        return self.own_masks[partition]
 
-    cdef const uint8_t *row(self, Py_ssize_t partition) noexcept:
-        return <const uint8_t *>PyByteArray_AS_STRING(self.masks) + SEATS_MAX * partition
+    cdef const SeatMask *row(self, Py_ssize_t partition) noexcept:
+        return self.masks + SEATS_MAX * partition
 
 
 cdef tuple _shared(View view, peers):

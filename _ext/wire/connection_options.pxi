@@ -1,6 +1,6 @@
 # Part of connection.pyx: parses the options of GET and PUT (docs/reference/protocol.md, "Requests").
 
-from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS, TTL_MAX_MS
+from dynafast.limits import SEATS_MAX_COUNT, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS, TTL_MAX_MS
 
 from libc.string cimport memcmp, memset, strlen
 
@@ -8,7 +8,7 @@ from dynafast._ext.codec cimport MAP, TEXT, read_bool, read_expect, read_null, r
 
 cdef int _TIMEOUT_MAX_MS = TIMEOUT_MAX_MS
 cdef uint64_t _TTL_MAX_MS = TTL_MAX_MS
-cdef int _REPLICAS_MAX = REPLICAS_MAX_COUNT
+cdef int _SEATS_MAX = SEATS_MAX_COUNT
 
 assert DEFAULT_TIMEOUT_MS == TIMEOUT_DEFAULT_MS, "The C constant must agree with limits.py."
 
@@ -26,7 +26,7 @@ cdef bint _read_small(Cursor *c, int low, int high, int *value) noexcept:
 
 
 cdef bint _read_quorum(Cursor *c, int *value, Problem *why) noexcept:
-    return _read_small(c, 1, _REPLICAS_MAX, value) or _bad(why, b"options r, w, pr, pw and dw must be integers in 1..8")
+    return _read_small(c, 1, _SEATS_MAX, value) or _bad(why, b"options r, w, pr, pw and dw must be integers in 1..9")
 
 
 cdef bint _read_option(Cursor *c, int op, Options *to, Problem *why) noexcept:

@@ -19,7 +19,7 @@ from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, FOUND, OK,
 cdef enum:
     RETRIES_MAX = 100               # of a request, after others have written the key or this node has lost its seat
     CAN_TOUCH = 8                   # a flag in the receipt of a get: its value has no siblings, so a touch is enough
-    IN_DOUBT = 16                   # another: its miss is no proof
+    IN_DOUBT = 16 | 32              # two others: its miss is no proof, in this region or for all of them
 
 cdef int64_t _TTL_MAX_MS = TTL_MAX_MS
 

@@ -54,6 +54,7 @@ def backup(
     *,
     prefix: bytes | str = b"",
     full: bool = False,
+    local: bool = False,
     keep: int | None = None,
     rate: float | None = None,
     timeout: float | timedelta = TIMEOUT_S,
@@ -70,6 +71,7 @@ def backup(
         location: a directory, or ``s3://BUCKET/PREFIX``, which needs the extra ``s3``.
         prefix: save only the keys that begin with it, their items, and the tables whose names do.
         full: save everything, even if an increment is possible.
+        local: save only the ordinary keys, as the client's region has them. That works while the region is cut off.
         keep: afterwards, delete all but so many of the newest backups; None: delete none.
         rate: read at most so many keys per second; None: no limit.
         timeout: seconds without progress after which a page is retried. It is tried three times.
@@ -84,7 +86,14 @@ def backup(
         raise ConfigError(f"keep must be at least 1, got {keep}")
     backups, covered = backups_at(location), covered_prefix(client, as_bytes(prefix, "a prefix"))
     job = save(
-        backups, covered, full=full, timeout_s=as_seconds(timeout), rate=rate, progress=progress, warn=_log.warning
+        backups,
+        covered,
+        full=full,
+        local=local,
+        timeout_s=as_seconds(timeout),
+        rate=rate,
+        progress=progress,
+        warn=_log.warning,
     )
     found, size, reason = run(job, source=client)
     if keep is not None:

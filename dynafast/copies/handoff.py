@@ -16,6 +16,7 @@ from dynafast.client.calls import Call, Step
 from dynafast.copies.jobs import Job, first_of, now, of_source, sleep, spawn
 from dynafast.copies.pipeline import TRANSIENT
 from dynafast.errors import RefusedError
+from dynafast.protocol import all_nodes
 from dynafast.wording import count_text
 
 TIMEOUT_S = 30.0  # without progress, by default
@@ -46,33 +47,34 @@ class Backlog(NamedTuple):
         return f"{copy} may lack writes and deletes that were made during an outage, since {' and '.join(causes)}"
 
 
-def await_handoff(timeout_s: float = TIMEOUT_S) -> Job[Backlog]:
+def await_handoff(timeout_s: float = TIMEOUT_S, *, local: bool = False) -> Job[Backlog]:
     """Wait until the source has delivered the hints that it can, or has made no progress for *timeout_s*.
 
-    A node that has once had none is done. Its later hints are for writes that the copy need not have.
+    A node that has once had none is done. Its later hints are for writes that the copy need not have. With *local*,
+    only the hints within the client's region count.
     """
     done: set[str] = set()
-    backlog = yield from _backlog(done)
+    backlog = yield from _backlog(done, local=local)
     fewest, progress_at, pauses = backlog.hints.total(), (yield from now()), iter(POLL)
     while backlog.hints and (yield from now()) < progress_at + timeout_s:
         yield from sleep(next(pauses))
-        backlog = yield from _backlog(done)
+        backlog = yield from _backlog(done, local=local)
         if backlog.hints.total() < fewest:
             fewest, progress_at = backlog.hints.total(), (yield from now())
     return backlog
 
 
-def _backlog(done: set[str]) -> Job[Backlog]:
+def _backlog(done: set[str], *, local: bool) -> Job[Backlog]:
     """Ask all members for their hints. Skip the hints of those in *done*, and add those that have none to deliver."""
     ring = yield from of_source(partial(Call.ring, key=None, at=None))
-    tasks = []
-    for node in ring["nodes"]:
+    nodes, tasks = ring["nodes"] if local else all_nodes(ring), []
+    for node in nodes:
         task = yield from spawn(of_source(partial(_hints_of, node=node)))
         tasks.append(task)
     for task in tasks:
         yield from first_of([task])
     held, unreached, down = {}, [], []
-    for node, task in zip(ring["nodes"], tasks, strict=True):
+    for node, task in zip(nodes, tasks, strict=True):
         if (rows := task.result()) is not None:
             held[node["name"]] = rows
         elif node["alive"]:
@@ -80,13 +82,14 @@ def _backlog(done: set[str]) -> Job[Backlog]:
         else:
             down.append(node["name"])
     hints: Counter[str] = Counter()
+    ignored = {*down, *(node["name"] for node in all_nodes(ring) if node not in nodes)}
     for name, rows in held.items():
-        deliverable = {row["target"]: row["count"] for row in rows if row["target"] not in down}
+        deliverable = {row["target"]: row["count"] for row in rows if row["target"] not in ignored}
         if not deliverable:
             done.add(name)
         elif name not in done:
             hints.update(deliverable)
-    has_fallbacks = len(ring["nodes"]) > ring["replicas"]
+    has_fallbacks = max(Counter(node.get("region") for node in nodes).values(), default=0) > ring["replicas"]
     return Backlog(hints, unreached, down if has_fallbacks else [])
 
 

@@ -35,7 +35,7 @@ from dynafast.errors import (
     RefusedError,
     UnavailableError,
 )
-from dynafast.protocol import FEED_KEYS_MAX, Op
+from dynafast.protocol import FEED_KEYS_MAX, Op, all_nodes
 from dynafast.standby import ClusterRole, Phase
 
 ACTOR = 0x3D17_0000_0000_0000  # plus the term: the actor of all that mirrors write
@@ -457,7 +457,7 @@ def _is_empty(ask: Callable[[Begin[Any]], Job[Any]], ignored: tuple[bytes, ...] 
 
 def _has_converged(call: Call) -> Generator[Step, Any, bool]:
     """Whether all members are up, all replicas are equal, and no hint waits."""
-    if not all(node["alive"] for node in (yield from call.ring(None, at=None))["nodes"]):
+    if not all(node["alive"] for node in all_nodes((yield from call.ring(None, at=None)))):
         return False
     found = yield from call.check(at=None, timeout=None)
     return not (found["divergent"] or found["unreachable"] or found["hints"])

@@ -47,14 +47,17 @@ class StateSource:
     Args:
         prefix, cursor, timeout_s: see `Client.changes`. The source ends when it has caught up.
         logs: if false, it yields only the existing states, which needs no ``--feed``.
+        local: without *logs*: it yields only ordinary keys, as the client's region has them.
 
     Attributes:
         cursor: where the feed continues behind the pages that were read; None without *logs*.
         part: how much of the ring the scan has passed, from 0 to 1.
     """
 
-    def __init__(self, prefix: bytes, cursor: bytes | None, timeout_s: float, *, logs: bool = True) -> None:
-        self._begin = partial(Consumer, prefix, existing=True, follow=False, timeout=timeout_s, logs=logs)
+    def __init__(
+        self, prefix: bytes, cursor: bytes | None, timeout_s: float, *, logs: bool = True, local: bool = False
+    ) -> None:
+        self._begin = partial(Consumer, prefix, existing=True, follow=False, timeout=timeout_s, logs=logs, local=local)
         self._consumer: Consumer | None = None
         self._resume, self._logs, self._has_ended = cursor, logs, False
         self.cursor, self.part = cursor, 0.0

@@ -33,6 +33,7 @@ from dynafast.core.health.failure_detector import FailureDetector
 from dynafast.core.health.hint_reports import HintReports
 from dynafast.core.health.log_losses import LogLosses
 from dynafast.core.health.monitor import HealthMonitor
+from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.silence import Silence
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.gossip import Gossip
@@ -74,6 +75,7 @@ COMPONENTS: tuple[type[Component], ...] = (
     LogLosses,
     HealthMonitor,
     HintReports,
+    RegionLag,
     Handover,
     Availability,
     Gossip,

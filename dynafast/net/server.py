@@ -381,10 +381,7 @@ class _Server:
         return {name: host for name, host in hosts.items() if host != advertised}
 
     def _make_node(self, start: Start, address: Address, redis_hosts: dict[str, str]) -> Node:
-        facts = start.identity.facts
-        config = ClusterConfig(
-            partitions=facts.partitions, replicas=facts.replicas, r=facts.read_quorum, w=facts.write_quorum
-        )
+        config = ClusterConfig(**start.identity.facts.settings())
         shown = self._settings.effective(config, name=start.own.name, host=start.own.host, advertise=address)
         told: dict[str, object] = {name: {"value": item.value, "source": item.source} for name, item in shown.items()}
         for name, bound in self._redis_addresses.items():

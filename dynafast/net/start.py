@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
+from dataclasses import replace as changed
 from typing import Any
 
 import structlog
@@ -20,6 +21,7 @@ from dynafast.config import ClusterConfig, Settings
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity
+from dynafast.core.cluster.regions import zone_problem, zone_remedy
 from dynafast.core.membership.join import asking, create, enter, hello_in, inherit, response_in
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
@@ -152,11 +154,17 @@ def _create(settings: Settings, store: Store, *, name: str, address: Address) ->
     facts = ClusterFacts(
         cluster=secrets.token_bytes(16),
         partitions=config.partitions,
-        replicas=config.replicas,
+        replicas=config.replicas * max(1, len(config.region_names)),
         read_quorum=config.read_quorum,
         write_quorum=config.write_quorum,
+        regions=config.region_names,
     )
-    who, entry = create(store, _first_entry(settings, store, name, address), facts)
+    first = _first_entry(settings, store, name, address)
+    if facts.regions and "zone" not in _given(settings):
+        first = changed(first, zone=facts.regions[0])
+    if (problem := zone_problem(first.zone, facts.regions)) is not None:
+        raise ConfigError(problem)
+    who, entry = create(store, first, facts)
     return Start(identity=who, own=entry, created=True)
 
 
@@ -168,9 +176,7 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
             code="removed",
         )
     facts = known.facts
-    difference = settings.cluster.difference(
-        ClusterConfig(partitions=facts.partitions, replicas=facts.replicas, r=facts.read_quorum, w=facts.write_quorum)
-    )
+    difference = settings.cluster.difference(ClusterConfig(**facts.settings()))
     if difference is not None:
         raise ConfigError(difference)
     if settings.node.name is not None and settings.node.name != last.name:
@@ -186,6 +192,11 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
         zone=settings.node.zone if "zone" in given else last.zone,
         host=settings.node.host if settings.node.host is not None else last.host,
     )
+    if facts.regions and not entry.zone.startswith(region := facts.regions[facts.region_of(last.zone)]):
+        raise ConfigError(
+            f"this directory belongs to region {region}, but zone {entry.zone!r} does not: {zone_remedy([region])}. "
+            "To move the machine, let the node leave, and join with an empty directory"
+        )
     return Start(identity=known, own=entry, created=False)
 
 
@@ -217,7 +228,8 @@ async def _join(
     entry = _first_entry(settings, store, name, address)
     replace = settings.node.replace
     host = replace if settings.node.workers is not None and replace != name else None  # see `Settings.for_worker`
-    request = asking(entry, replace=None if host else replace, replace_host=host, wishes=asdict(settings.cluster))
+    wishes, has_zone = asdict(settings.cluster), "zone" in _given(settings)
+    request = asking(entry, replace=None if host else replace, replace_host=host, wishes=wishes, has_zone=has_zone)
     read = _host_response_in if host else response_in
     problems: dict[str, str] = {}  # seed -> why it did not let this node in when it was last asked
     seeds = Seeds(addresses, time.monotonic_ns())
@@ -236,12 +248,20 @@ async def _join(
             problem = str(error)
         else:
             entry = inherit(entry, response, replace=replace, given=_given(settings))
+            _check_regions(settings, entry, ClusterFacts.from_wire(response))
             return Start(identity=enter(store, entry, response), own=entry, created=False)
         if problems.get(str(seed)) != problem:
             problems[str(seed)] = problem
             log.info("join.waits", seed=str(seed), reason=problem)
     reasons = "; ".join(f"{seed}: {problem}" for seed, problem in problems.items())
     raise NotReachedError(f"could not join within {PATIENCE_NS / 1e9:.0f} s: {reasons}. {_EMPTY_REMEDY}")
+
+
+def _check_regions(settings: Settings, entry: Entry, facts: ClusterFacts) -> None:
+    """Check what the seed may not have: one of an earlier release ignores regions, and none knows an inherited zone."""
+    problem = settings.cluster.difference(ClusterConfig(**facts.settings())) or zone_problem(entry.zone, facts.regions)
+    if problem is not None:
+        raise ConfigError(problem)
 
 
 def _host_response_in(message: list[Any]) -> dict[str, Any] | None:

@@ -141,7 +141,7 @@ def test_largest_key_and_value_are_sent() -> None:
 
 
 @pytest.mark.parametrize(
-    ("r", "error"), [(0, BadRequestError), (9, BadRequestError), (True, TypeError), ("2", TypeError)]
+    ("r", "error"), [(0, BadRequestError), (10, BadRequestError), (True, TypeError), ("2", TypeError)]
 )
 def test_get_with_a_bad_r_raises(r: object, error: type[Exception]) -> None:
     with pytest.raises(error):
@@ -255,7 +255,7 @@ def test_timeout_of_one_call_holds_for_all_its_tries(verb: str) -> None:
     ("options", "error"),
     [
         ({"pr": 0}, BadRequestError),
-        ({"pr": 9}, BadRequestError),
+        ({"pr": 10}, BadRequestError),
         ({"r": "2"}, TypeError),
         ({"sloppy": 1}, TypeError),
         ({"timeout": 0}, ConfigError),

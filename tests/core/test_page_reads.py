@@ -83,7 +83,7 @@ def test_a_token_learns_no_other_key_from_any_node():
             responses = []
             connection = SimpleNamespace(role="client", prefix=b"key-7", unsent=0)
             connection.reply = lambda _id, response, into=responses: into.append(response)
-            host.node.runner.component(PageReads)._on_page(connection, 1, [b"", cursor, None, True, None])
+            host.node.runner.component(PageReads)._on_page(Op.PAGE, connection, 1, [b"", cursor, None, True, None])
             stage.until(lambda responses=responses: responses, "the page comes")
             found += StatePage(responses[0]["page"]).keys()
             if (cursor := responses[0]["cursor"]) is None:
@@ -117,6 +117,8 @@ def test_a_malformed_state_from_an_agreement_counts_as_none(monkeypatch, malform
         monkeypatch.setattr(reads, "atomic_state", lambda _register: malformed)
     states = []
     for host in stage.hosts:
-        host.node.runner.component(reads.FeedReads).read([ATOMIC_PREFIX + b"lock"], 2, states.extend)
+        host.node.runner.component(reads.FeedReads).read(
+            [ATOMIC_PREFIX + b"lock"], host.node.cluster.view, 2, states.extend
+        )
     stage.sim.wait(lambda: None if len(states) == 3 else "the reads are in flight", invariant="progress")
     assert [state and state[1] for state in states] == [b"holder" if malformed is None else None] * 3

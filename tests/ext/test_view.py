@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynafast._ext.request.counting import distinct_seats
+from dynafast._ext.request.counting import can_agree, distinct_seats, has_seats, majority
 from dynafast._ext.request.view import Peer, View
 
 ANSWERS = st.lists(st.tuples(st.integers(0, 4), st.integers(0, 255)), max_size=7)
@@ -97,13 +97,21 @@ def test_a_row_is_what_was_set_last() -> None:
     view.set_row(5, [(second, 0b001), (me, 0b110)], [third], [second, me, third])
     assert view.seats(5) == [(second, 0b001), (me, 0b110)]
     assert (view.holders[5], view.extras[5], view.orders[5]) == ((second, me), (third,), (second, me, third))
-    assert view.own == bytearray([0, 0, 0, 0, 0, 0b110, 0, 0])
+    assert view.own == [0, 0, 0, 0, 0, 0b110, 0, 0]
     row = view.holders[5]
     view.set_row(5, [(third, 0b100)], [], [third])
     assert view.seats(5) == [(third, 0b100)]
-    assert view.own == bytearray(8), "seats that are gone are not left over"
+    assert view.own == [0] * 8, "seats that are gone are not left over"
     assert row == (second, me), "a request keeps the row it began with"
     assert view.seats(4) == []
+
+
+def test_a_view_can_be_about_the_seats_of_the_third_region() -> None:
+    view, me = View(partitions=2, replicas=3, first_seat=6), peer(1, me=True)
+    view.set_row(1, [(me, 1 << 8)], [], [me])
+    assert (view.scope, view.own, view.seats(1)) == (0b111_000_000, [0, 256], [(me, 256)])
+    with pytest.raises(ValueError, match="1 to 9 seats"):
+        View(partitions=2, replicas=3, first_seat=7)
 
 
 def test_peers_and_quorum_hosts_are_what_was_set_last() -> None:
@@ -124,6 +132,28 @@ def test_rows_out_of_range_and_too_many_holders_are_refused() -> None:
     for partition in (-1, 2):
         with pytest.raises(IndexError):
             view.set_row(partition, [], [], [])
-    with pytest.raises(ValueError, match="more than 8"):
-        view.set_row(0, [(peer(number), 1) for number in range(9)], [], [])
+    with pytest.raises(ValueError, match="more than 9"):
+        view.set_row(0, [(peer(number), 1) for number in range(10)], [], [])
     assert view.holders == [(), ()]
+
+
+@pytest.mark.parametrize(
+    ("votes", "hosts", "replicas", "expected"),
+    [
+        ([(0, 0o11), (1, 0o22)], 3, 6, True),  # two keepers of an empty region
+        ([(0, 0o33)], 2, 6, False),  # four seats, but on one disk
+        ([(0, 1), (1, 2), (2, 4)], 4, 6, False),  # most hosts, but only one region
+        ([(0, 0o11), (1, 0o22), (2, 0o44)], 6, 9, False),  # the same, although it keeps the seats of another
+        ([(0, 0o7), (1, 0o70)], 3, 9, True),  # two regions with one host each
+    ],
+)
+def test_an_agreement_needs_most_seats_on_most_hosts(votes, hosts, replicas, expected):
+    assert can_agree(votes, hosts, replicas, 3) is expected
+
+
+@given(st.lists(st.tuples(st.integers(0, 4), st.integers(1, 31))), st.integers(1, 5), st.integers(0, 3))
+def test_without_regions_that_is_the_stricter_rule(votes, hosts, spare):
+    replicas = hosts + spare
+    assert can_agree(votes[:20], hosts, replicas, replicas) == has_seats(
+        votes[:20], majority(replicas), hosts, replicas
+    )

@@ -13,7 +13,7 @@ from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, UnavailableError
 
 CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
-CAN_TOUCH, MAY_BE_SPLIT = 8, 16  # flags in the receipt of a get (docs/reference/protocol.md)
+CAN_TOUCH, MAY_BE_SPLIT, MAY_BE_ELSEWHERE = 8, 16, 32  # flags in the receipt of a get (docs/reference/protocol.md)
 
 
 class KeyCalls(MissCalls):
@@ -173,7 +173,7 @@ def can_touch(found: GetResult) -> bool:
 
 def needs_tombstone(found: GetResult) -> bool:
     """Whether a delete without a context must write: the key has a value, or may have one that the read missed."""
-    return found.found or bool(found._flags() & MAY_BE_SPLIT)
+    return found.found or bool(found._flags() & (MAY_BE_SPLIT | MAY_BE_ELSEWHERE))
 
 
 def _resolved(found: GetResult) -> bytes | None:

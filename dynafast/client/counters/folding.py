@@ -77,7 +77,7 @@ def fold(call: Call, view: View, horizon: Horizon | None) -> CounterSteps[bool]:
     if horizon is not None:
         return (yield from seal(call, view.window, horizon))
     cut = summary_cut(view.time, view.window.series.tuning)
-    return _is_ripe(view, cut) and (yield from summarise(call, view.window, cut))
+    return may_summarise(call) and _is_ripe(view, cut) and (yield from summarise(call, view.window, cut))
 
 
 def ask_horizon(call: Call) -> CounterSteps[Horizon | None]:
@@ -160,6 +160,11 @@ def _with_eras(view: View, present: str) -> Base:
 
 
 # ---- summaries
+
+
+def may_summarise(call: Call) -> bool:
+    """Whether all read quorums meet all write quorums. With regions, a summary would hide another one's increments."""
+    return call._core.region is None
 
 
 def summary_cut(now: int, tuning: Tuning) -> int:

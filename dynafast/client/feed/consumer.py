@@ -89,6 +89,7 @@ class Consumer:
         prefix, cursor, existing, follow, timeout: see `Client.changes`.
         slowness: by how much to multiply *timeout*, and the patience with a silent node, for a slow link.
         logs: if false, only the existing keys are read, and the page behind the last one has caught up.
+        local: see `Scan`. It excludes *logs*.
     """
 
     def __init__(
@@ -101,6 +102,7 @@ class Consumer:
         follow: bool = True,
         slowness: float = 1.0,
         logs: bool = True,
+        local: bool = False,
     ) -> None:
         if cursor is not None and not isinstance(cursor, bytes):
             raise TypeError(
@@ -109,7 +111,7 @@ class Consumer:
             )
         self._prefix = as_bytes(prefix, "a prefix")
         timeout_s = slowness * (TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout)))
-        self._existing, self._with_logs = existing, logs
+        self._existing, self._with_logs, self._is_local = existing, logs, local
         self._saved = None if cursor is None else Place.decode(cursor)
         if self._saved and self._saved.scan and self._saved.scan[0] != self._prefix:
             raise BadCursorError(f"the cursor is from the middle of a scan of another prefix: {REMEDY}")
@@ -213,7 +215,7 @@ class Consumer:
         if self._place.scan is None:
             self._phase = Phase.TAILING
         else:
-            self._scan = Scan(self._place.cluster, *self._place.scan, packed=packed)
+            self._scan = Scan(self._place.cluster, *self._place.scan, packed=packed, local=self._is_local)
             self._phase = Phase.SCANNING
 
     def _finished_page(self, now: float) -> ChangePage | None:

@@ -50,9 +50,14 @@ class Window(Asker):
 
 
 class Scan:
-    """The windows of one scan. With *packed*, nodes send states in pages, without their dots and contexts."""
+    """The windows of one scan.
 
-    def __init__(self, cluster: bytes, prefix: bytes, cursor: bytes | None, *, packed: bool) -> None:
+    With *packed*, nodes send states in pages, without their dots and contexts. With *local*, they read only the
+    ordinary keys, and only in the client's region.
+    """
+
+    def __init__(self, cluster: bytes, prefix: bytes, cursor: bytes | None, *, packed: bool, local: bool) -> None:
+        self._op = Op.LOCAL_PAGE if local else Op.PAGE
         self._cluster, self._prefix, self.packed = cluster, prefix, packed
         self.windows: list[Window] = []
         self._rest = [cursor]  # where the part of the ring begins that no window covers; empty: there is none
@@ -89,7 +94,7 @@ class Scan:
     def request(self, window: Window) -> Request:
         """Return the next request of a window."""
         if self._has_pages:
-            return Request(Op.PAGE, (self._prefix, window.cursor, window.end, self.packed, None))
+            return Request(self._op, (self._prefix, window.cursor, window.end, self.packed, None))
         if window.unread:
             window.keys = window.unread[:FEED_KEYS_MAX]
             return Request(Op.STATES, (window.keys,))

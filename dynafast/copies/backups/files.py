@@ -14,6 +14,7 @@ from dynafast.client.results import Version
 from dynafast.copies.backups.repository import UnusableError, WrongDirectoryError
 from dynafast.copies.blocks import read_block, write_block
 from dynafast.copies.states import State
+from dynafast.protocol import is_label
 
 FAMILY = b"dynafast backup "
 FORMAT = 2
@@ -41,6 +42,7 @@ class Summary(NamedTuple):
         keys, deletions: how many of its states have values, and how many have none.
         lag_ms: how far the cluster was behind its source then; None: it was no standby.
         pending_hints: whether it may lack writes that were waiting as hints.
+        region: it has only the ordinary keys, as this region had them; None: it is of the whole cluster.
     """
 
     number: int
@@ -54,6 +56,7 @@ class Summary(NamedTuple):
     deletions: int = 0
     lag_ms: int | None = None
     pending_hints: bool = False
+    region: str | None = None
 
     @property
     def data_ms(self) -> int:
@@ -156,7 +159,7 @@ def _summary(fields: Any) -> Summary | None:
         case Summary(
             int(), bytes(), None | bytes(), str(), bytes(), int(), None | bytes(), int(), int(), None | int()
         ) as found if re.fullmatch("[0-9a-f]{1,64}", found.cluster) and min(found.keys, found.deletions) >= 0:
-            if 0 <= found.data_ms <= found.time_ms < TIME_MAX_MS:
+            if 0 <= found.data_ms <= found.time_ms < TIME_MAX_MS and (found.region is None or is_label(found.region)):
                 return found._replace(pending_hints=bool(found.pending_hints))
     return None
 

@@ -80,6 +80,11 @@ class _Restore:
         """Raise an error if the cluster or the token does not allow the restore."""
         if (yield from of_target(Call.status)).get("standby"):
             raise BackupError("the cluster is a standby, which only its mirror writes to: run dynafast promote first")
+        if summary.region is not None:
+            lacking = f"this backup has only the ordinary keys of region {summary.region}"
+            if self._request.exact:
+                raise BackupError(f"{lacking}, so --exact would delete all atomic keys and tables: use --overwrite")
+            self._request.warn(f"{lacking}: restore atomic keys and tables from a backup of the whole cluster")
         token = (yield from target_core()).token
         token = token() if callable(token) else token
         if claim(token, "may") == "read":

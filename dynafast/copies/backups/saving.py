@@ -38,6 +38,7 @@ def save(
     prefix: bytes = b"",
     *,
     full: bool = False,
+    local: bool = False,
     timeout_s: float = TIMEOUT_S,
     rate: float | None = None,
     progress: OnProgress | None = None,
@@ -46,9 +47,9 @@ def save(
     """Add a backup of the source cluster to a repository. `dynafast.backup` describes the arguments."""
     name, slash, _ = prefix.partition(b"/")
     with suppress(AccessDeniedError):
-        if slash and (yield from of_source(partial(definitions, prefix=prefix))):
+        if slash and not local and (yield from of_source(partial(definitions, prefix=prefix))):
             raise ConfigError(f"this prefix leaves out a table's definition: use --prefix {name.decode()}")
-    summary, status = yield from of_source(partial(_begin, prefix=prefix))
+    summary, status = yield from of_source(partial(_begin, prefix=prefix, local=local))
     with backups.writing(create=True):
         _check_source(backups, summary)
         if not backups.last:
@@ -68,6 +69,11 @@ def save(
                 warn(f"{outage}, so every backup is full until they are back, replaced or removed")
             return saved
 
+        reason: str | None
+        if local:
+            reason = "a backup of one region has no increments"
+            warning = yield from _await_hints(timeout_s, local=True)
+            return (yield from write(StateSource(prefix, None, timeout_s, logs=False, local=True), warning))
         parent, reason = (None, "--full was given") if full else _parent(backups)
         has_feed = "feed" in status  # asking for a feed that is off would add to the nodes' counts of errors
         if not has_feed:
@@ -104,7 +110,7 @@ def save(
         return (yield from write(_OldSource(RowSource(status["cluster"], prefix)), warning))
 
 
-def _begin(call: Call, prefix: bytes) -> Generator[Step, Any, tuple[Summary, dict[str, Any]]]:
+def _begin(call: Call, prefix: bytes, *, local: bool) -> Generator[Step, Any, tuple[Summary, dict[str, Any]]]:
     """Return the summary of a full backup that begins now, without its number, and the status of the cluster."""
     status = yield from call.status()
     standby, time_ms = status.get("standby") or {}, to_ms(call._core.time)
@@ -114,13 +120,15 @@ def _begin(call: Call, prefix: bytes) -> Generator[Step, Any, tuple[Summary, dic
             " wait for the copy to end, or back up the source"
         )
     lag_ms = min(time_ms, round(standby["lag_seconds"] * 1000)) if standby.get("source") else None
-    id = call._core.random.randbytes(16)
-    return Summary(0, id, None, status["cluster"]["id"], prefix, time_ms, lag_ms=lag_ms), status
+    id, region = call._core.random.randbytes(16), status["cluster"].get("region") if local else None
+    if local and region is None:
+        raise ConfigError("this cluster has no regions: omit --local")
+    return Summary(0, id, None, status["cluster"]["id"], prefix, time_ms, lag_ms=lag_ms, region=region), status
 
 
-def _await_hints(timeout_s: float) -> Job[str | None]:
+def _await_hints(timeout_s: float, *, local: bool = False) -> Job[str | None]:
     """Wait for hinted handoff. Return a warning if hints may remain."""
-    return (yield from retried(partial(await_handoff, timeout_s))).warning("this backup")
+    return (yield from retried(partial(await_handoff, timeout_s, local=local))).warning("this backup")
 
 
 def _without_feed(error: RefusedError) -> str:
@@ -147,6 +155,9 @@ def _check_source(backups: Backups, new: Summary) -> None:
                 f"{backups.location} has backups of {scope_text(summary.prefix)}, but --prefix and the token select"
                 f" {scope_text(new.prefix)}: name another directory"
             )
+        if summary.region != new.region:  # a prune could otherwise delete the last backup that has the atomic keys
+            kind = "the whole cluster" if summary.region is None else f"region {summary.region}, made with --local"
+            raise WrongDirectoryError(f"{backups.location} has backups of {kind}: name another directory")
         return
 
 

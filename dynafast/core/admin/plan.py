@@ -8,11 +8,14 @@ moves about as many partitions, but not the same ones.
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
-from dynafast.core.cluster.placement import Member, Placement, place
+from dynafast.core.cluster.identity import ClusterFacts
+from dynafast.core.cluster.placement import Member
+from dynafast.core.cluster.regions import place_regions, zone_problem
 from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import BadRequestError, RefusedError
 from dynafast.limits import WEIGHT_MAX
@@ -43,7 +46,7 @@ class Planner(RequestHandler):
         after = self._changed(members, fields[0])
         assumed = _assumptions(fields[0], after)
         holders = [set(cluster.seats.holders(partition)) for partition in range(cluster.facts.partitions)]
-        compare = partial(_compare, members, after, holders, replicas=cluster.facts.replicas)
+        compare = partial(_compare, members, after, holders, cluster.facts)
         self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, assumed)))
 
     def _changed(self, members: list[Member], change: object) -> list[Member]:
@@ -52,6 +55,8 @@ class Planner(RequestHandler):
                 self._is_weight(weight) and rest.keys() <= {"zone"} and all(map(is_label, rest.values()))
             ):
                 zone = str(rest.get("zone") or min(members, key=lambda member: member.id).zone)
+                if (problem := zone_problem(zone, self.cluster.facts.regions)) is not None:
+                    raise RefusedError(problem, {"setting": "zone"}, code="config-mismatch")
                 return [*members, Member(id=_NEW, weight=weight, zone=zone, host=_NEW_HOST)]
             case {"change": "leave" | "remove", "name": name, **rest} if is_label(name) and not rest:
                 ids = self._ids(name)
@@ -187,26 +192,24 @@ def _assumptions(change: dict[str, object], after: list[Member]) -> list[str]:
     return [f"the plan assumes that the new node is in zone {after[-1].zone}: pass --zone to choose another"]
 
 
-def _compare(before: list[Member], after: list[Member], holders: list[set[bytes]], *, replicas: int) -> _Moves:
+def _compare(before: list[Member], after: list[Member], holders: list[set[bytes]], facts: ClusterFacts) -> _Moves:
     """Count the differences between the placements of two sets of members. *holders* serve each partition now.
 
     This can take seconds if there are many partitions, so it runs in a thread (`Computations`).
     """
-    old = place(before, partitions=len(holders), replicas=replicas)
-    new = place(after, partitions=len(holders), replicas=replicas)
+    old, new = place_regions(before, facts), place_regions(after, facts)
     moves = _Moves(frozenset(member.id for member in after), new.warnings)
     for partition, serving in enumerate(holders):
-        held, wanted = _targets(old, partition, replicas), _targets(new, partition, replicas)
-        gone = [id for id in held if id not in wanted]
-        for id in wanted:
-            if id not in held:
-                source = gone.pop() if gone else None
-                moves.counts[source, id] += 1
+        held, wanted = (
+            [ids[: facts.local_replicas] for ids in placements.preferences(partition)] for placements in (old, new)
+        )
+        having, targets = set(chain(*held)), set(chain(*wanted))
+        for was, will_be in zip(held, wanted, strict=True):
+            gone = [id for id in was if id not in targets]
+            for id in [id for id in will_be if id not in having]:
+                having.add(id)  # it may get the seats of an empty region too
+                moves.counts[gone.pop() if gone else None, id] += 1
         moves.held.update(serving)
-        moves.received.update(set(wanted) - serving)
-        moves.dropped.update(serving.difference(wanted))
+        moves.received.update(targets - serving)
+        moves.dropped.update(serving - targets)
     return moves
-
-
-def _targets(placement: Placement, partition: int, replicas: int) -> list[bytes]:
-    return [placement.members[index].id for index in placement.ring.at(partition)[:replicas]]

@@ -15,6 +15,7 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.core.cluster.state import Report
 from dynafast.core.health.alarms import FULL, Alarms
@@ -51,7 +52,7 @@ class StatusReports(RequestHandler):
         """RING [key or null] -> the place of the key and what this node has of it, or who serves each partition."""
         key = fields[0]
         if key is None:
-            connection.reply(id, {**(self._table or self._new_table()), "nodes": self._nodes()})
+            connection.reply(id, {**(self._table or self._new_table()), **self._node_lists()})
             return
         if not isinstance(key, bytes) or not key:
             raise BadRequestError("the key must be a non-empty byte string or null")
@@ -76,21 +77,24 @@ class StatusReports(RequestHandler):
         return {"versions": versions, "hints": hints}
 
     def _new_table(self) -> dict[str, object]:
-        """Return which nodes serve each partition, for clients that send requests directly to a replica."""
-        cluster, facts = self.cluster, self.cluster.facts
-        members = cluster.members()
+        """Return which nodes serve each partition, for clients that send requests directly to a replica.
+
+        The table has only this node's region, so that a client stays there.
+        """
+        cluster, facts, view = self.cluster, self.cluster.facts, self.cluster.local_view
+        members = cluster.local_members()
         index = {cluster.peers[entry.id]: number.to_bytes(2, "big") for number, entry in enumerate(members)}
         nobody = NO_NODE.to_bytes(2, "big")
         rows = {}  # few partitions differ in their holders. A stale one may name a former member
-        for holders in set(cluster.view.holders):
-            rows[holders] = b"".join([index[peer] for peer in holders if peer in index] + [nobody] * facts.replicas)
-        table = b"".join([rows[holders][: 2 * facts.replicas] for holders in cluster.view.holders])
+        for holders in set(view.holders):
+            rows[holders] = b"".join([index[peer] for peer in holders if peer in index] + [nobody] * view.replicas)
+        table = b"".join([rows[holders][: 2 * view.replicas] for holders in view.holders])
         addresses = "".join(f"{entry.id.hex()}={entry.address};" for entry in members)
         self._table = {
             "cluster": facts.cluster,
             "version": xxh3_64_intdigest(table + addresses.encode()),
             "partitions": facts.partitions,
-            "replicas": facts.replicas,
+            "replicas": view.replicas,
             "r": facts.read_quorum,
             "w": facts.write_quorum,
             "hash": HASH_NAME,
@@ -98,7 +102,17 @@ class StatusReports(RequestHandler):
         }
         return self._table
 
-    def _nodes(self) -> list[dict[str, object]]:
+    def _node_lists(self) -> dict[str, object]:
+        lists: dict[str, object] = {"nodes": self._nodes(self.cluster.local_members())}
+        if remote := [entry for entry in self.cluster.members() if self.cluster.peers[entry.id].remote]:
+            lists["remote_nodes"] = self._nodes(remote)
+        return lists
+
+    def _region(self, entry: Entry) -> dict[str, str]:
+        facts = self.cluster.facts
+        return {"region": facts.regions[facts.region_of(entry.zone)]} if facts.regions else {}
+
+    def _nodes(self, members: list[Entry]) -> list[dict[str, object]]:
         return [
             {
                 "id": entry.id,
@@ -111,8 +125,9 @@ class StatusReports(RequestHandler):
                 "alive": self.cluster.peers[entry.id].usable,
                 **({"slow": True} if self.cluster.peers[entry.id].slow else {}),
                 **({"full": True} if self.cluster.peers[entry.id].full else {}),
+                **self._region(entry),
             }
-            for entry in self.cluster.members()
+            for entry in members
         ]
 
     def _status(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -125,11 +140,12 @@ class StatusReports(RequestHandler):
             "cluster": {
                 "id": facts.cluster.hex(),
                 "partitions": facts.partitions,
-                "replicas": facts.replicas,
+                "replicas": facts.local_replicas,
                 "r": facts.read_quorum,
                 "w": facts.write_quorum,
                 "hash": facts.hash,
-                "quorum_hosts": self.cluster.view.most,
+                "quorum_hosts": self.cluster.local_view.most,
+                **self._region(self.cluster.own),
                 "access": self._access(),
                 "warnings": [*self.cluster.warnings, *shared_address_warnings(members)],
             },
@@ -175,6 +191,7 @@ class StatusReports(RequestHandler):
                     "slow": cluster.peers[id].slow,
                     "weight": shown.weight,
                     "zone": shown.zone,
+                    **self._region(shown),
                     "host": shown.host,
                     "partitions": first[cluster.peers[id]] if alive else None,
                     "stored_partitions": self._stored[cluster.peers[id]] if alive else None,

@@ -31,7 +31,7 @@ GC_PAUSE_NS = 5_000_000_000  # how long GC pauses after such records: long enoug
 # Requests that move records for repair or for a transfer.
 RECORDS = frozenset({Op.MERGE, Op.HINT, Op.READ, Op.STREAM})
 # Requests for which a client waits. They follow progress only if no other replica can take the peer's place.
-AWAITED = frozenset({Op.LIST, Op.SAME, Op.PAGE, Op.MATCH, Op.CONFIRM, Op.SETTLE, Op.LOAD})
+AWAITED = frozenset({Op.LIST, Op.SAME, Op.PAGE, Op.LOCAL_PAGE, Op.MATCH, Op.CONFIRM, Op.SETTLE, Op.LOAD})
 # Requests whose timeout is fixed, because a late response is useless: permits lapse, and clients or operators wait.
 FIXED = frozenset({Op.PERMIT, Op.LEAVE, Op.STAY, Op.REMOVE, Op.WEIGHT, Op.UPGRADE, Op.STANDBY})
 FIXED |= {Op.PUBLISH, Op.GOODBYE, Op.SUBSCRIPTIONS, Op.SCRIPTS}
@@ -114,8 +114,8 @@ class LinkProgress:
 
     def can_spare(self, peer: Peer) -> bool:
         """Whether every key has its usual quorums without the host of *peer*."""
-        view, facts = self._cluster.view, self._cluster.facts
-        if view.most <= max(facts.read_quorum, facts.write_quorum, majority(facts.replicas)):
+        view, facts = self._cluster.view if peer.remote else self._cluster.local_view, self._cluster.facts
+        if view.most <= max(facts.read_quorum, facts.write_quorum, majority(view.replicas)):
             return False
         return all(other.usable for other in view.peers if other.host != peer.host)
 

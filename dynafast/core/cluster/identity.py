@@ -25,6 +25,7 @@ _GRANT = b"grant/"
 _PERMIT = b"permit"
 _PROTECTED = b"protected"
 _REMOVED = b"removed"
+_IN_REGIONS = " in regions"  # makes earlier releases refuse the data directory: they would ignore its regions
 _LEAD_MS = 2_000  # timestamps are saved a second ahead
 
 Given = dict[int, dict[int, tuple[bytes, int]]]  # partition -> seat -> (node that it was given to, k)
@@ -37,9 +38,10 @@ class ClusterFacts:
     Attributes:
         cluster: the id of the cluster, 16 bytes.
         partitions: Q, a power of two.
-        replicas: N.
+        replicas: the number of seats of a partition: N, times the number of regions.
         read_quorum, write_quorum: R and W of requests that do not choose their own.
         hash: the name of the hash function that gives keys their positions.
+        regions: their names; none in a cluster without regions (`dynafast.core.cluster.regions`).
     """
 
     cluster: bytes
@@ -48,6 +50,35 @@ class ClusterFacts:
     read_quorum: int
     write_quorum: int
     hash: str = HASH_NAME
+    regions: tuple[str, ...] = ()
+
+    @property
+    def region_count(self) -> int:
+        """The number of regions. A cluster without regions counts as one."""
+        return len(self.regions) or 1
+
+    @property
+    def local_replicas(self) -> int:
+        """N: the number of seats that a partition has in each region."""
+        return self.replicas // self.region_count
+
+    @property
+    def local_quorum(self) -> int:
+        """How many seats of its own region a quorum over all regions must include."""
+        return max(self.local_replicas // 2 + 1, self.read_quorum, self.write_quorum)
+
+    def region_of(self, zone: str) -> int:
+        """Return the number of the region with whose name a member's zone begins."""
+        return next((number for number, name in enumerate(self.regions) if zone.startswith(name)), 0)
+
+    def seats_in(self, region: int) -> range:
+        """Return the numbers of a region's seats."""
+        return range(region * self.local_replicas, (region + 1) * self.local_replicas)
+
+    def settings(self) -> dict[str, Any]:
+        """Return the facts as the settings with which the cluster was created."""
+        quorums = {"replicas": self.local_replicas, "r": self.read_quorum, "w": self.write_quorum}
+        return {"partitions": self.partitions, **quorums, "regions": ",".join(self.regions) or None}
 
     def to_wire(self) -> dict[str, object]:
         """Return the map that joining nodes receive, and that data directories store."""
@@ -57,7 +88,8 @@ class ClusterFacts:
             "replicas": self.replicas,
             "r": self.read_quorum,
             "w": self.write_quorum,
-            "hash": self.hash,
+            "hash": self.hash + (_IN_REGIONS if self.regions else ""),
+            **({"regions": list(self.regions)} if self.regions else {}),
         }
 
     @classmethod
@@ -70,9 +102,10 @@ class ClusterFacts:
                 replicas=fields["replicas"],
                 read_quorum=fields["r"],
                 write_quorum=fields["w"],
-                hash=fields["hash"],
+                hash=fields["hash"].removesuffix(_IN_REGIONS),
+                regions=tuple(fields.get("regions", ())),
             )
-        except (KeyError, TypeError) as error:
+        except (AttributeError, KeyError, TypeError) as error:
             raise PeerProtocolError(f"malformed cluster settings: {error}") from error
         if facts.hash != HASH_NAME:
             raise PeerProtocolError(f"the cluster hashes keys with {facts.hash!r}, but this release uses {HASH_NAME!r}")

@@ -9,7 +9,7 @@ May not: write, sync or send anything. This module only computes.
 """
 
 import struct
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from dynafast._ext.data.seat_rows import difference, rows_of, union
@@ -38,6 +38,40 @@ class Owner(NamedTuple):
 
     k: int
     node: bytes
+
+
+class SeatGroup(NamedTuple):
+    """The seats that a partition has in one region; without regions, all its seats.
+
+    Attributes:
+        seats: their numbers.
+        owners: the owner of each that has one, in the order of the seats.
+        targets: the nodes that should serve them.
+    """
+
+    seats: range
+    owners: list[bytes]
+    targets: list[bytes]
+
+    def may_give(self, giver: bytes, taker: bytes) -> bool:
+        """Whether one of the seats should move. A target keeps its last one.
+
+        With fewer targets than seats, a node that is not a target also gives to targets that have a seat already, once
+        all of them have one. No other node would take its seats.
+        """
+        owners, targets = self.owners, self.targets
+        if taker not in targets or giver == taker or owners.count(giver) <= (giver in targets):
+            return False
+        is_left_over = len(targets) < len(self.seats) and giver not in targets and set(targets) <= set(owners)
+        return taker not in owners or is_left_over
+
+    def heirs(self, count: int) -> list[bytes]:
+        """Return who should claim each of *count* lost seats: the targets without a seat, one each.
+
+        If there are fewer targets than seats, all targets share out the rest. Otherwise nobody would serve those.
+        """
+        heirs = [id for id in self.targets if id not in self.owners]
+        return heirs + self.targets * count if len(self.targets) < len(self.seats) else heirs
 
 
 def pack(seats: Iterable[Seat], given: Iterable[Seat] = ()) -> bytes:
@@ -221,15 +255,3 @@ class SeatMap:
             masks[owner.node] = masks.get(owner.node, 0) | 1 << seat
         place = {node: index for index, node in enumerate(preference)}
         return sorted(masks.items(), key=lambda item: (place.get(item[0], len(place)), item[0]))
-
-    def can_give(self, partition: int, node: bytes, targets: Collection[bytes]) -> bool:
-        """Return whether *node* can give a seat of *partition* away. A target keeps its last one."""
-        count = sum([owner.node == node for owner in self.owners[partition].values()])
-        return count > (1 if node in targets else 0)
-
-    def giver(self, partition: int, node: bytes, targets: Collection[bytes]) -> bytes | None:
-        """Return the owner that *node*, a target without a seat of *partition*, may ask for one, or None."""
-        for _, owner in sorted(self.owners[partition].items()):
-            if owner.node != node and self.can_give(partition, owner.node, targets):
-                return owner.node
-        return None

@@ -16,7 +16,7 @@ gossip had been slower, which quorums and handovers tolerate. Three rules cover 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple, Protocol
 
 from dynafast._ext.clock import Clock
@@ -26,7 +26,8 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.identity import ClusterFacts, Given
 from dynafast.core.cluster.placement import Member, Placement
-from dynafast.core.cluster.seats import Seat, SeatMap, pack, repack, unpack
+from dynafast.core.cluster.regions import Placements, in_turns, place_regions
+from dynafast.core.cluster.seats import Seat, SeatGroup, SeatMap, pack, repack, unpack
 from dynafast.errors import InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
 from dynafast.storage.interface import Batch, Space, Store
@@ -111,6 +112,8 @@ class ClusterState:
         peer_ops: node id -> the operations that it listed in its last HELLO.
         me: what the request path knows of this node.
         view: which nodes serve each partition, for the request path.
+        region: the number of this node's region.
+        local_view: as *view*, but with only the nodes and seats of that region. Without regions it is *view* itself.
         ended: why this node has ended itself: ``left``, ``removed``, ``stale`` (its data directory is an old copy) or
             ``copy`` (its data directory is a copy of that of a running node); None while it serves.
     """
@@ -148,13 +151,17 @@ class ClusterState:
         self.reports: dict[bytes, Report] = {}
         self.peer_ops: dict[bytes, frozenset[int]] = {}
         self._hosts: dict[str, int] = {}  # label of a host -> its number
+        self.region = facts.region_of(own.zone)
         self.me = self._peer(own)
-        self.view = View(partitions=facts.partitions, replicas=facts.replicas)
+        self.view = self.local_view = View(partitions=facts.partitions, replicas=facts.replicas)
+        if facts.regions:
+            seats = facts.seats_in(self.region)
+            self.local_view = View(partitions=facts.partitions, replicas=len(seats), first_seat=seats.start)
         self.seats = SeatMap(partitions=facts.partitions, replicas=facts.replicas)
         self._to_place: tuple[Member, ...] = ()  # the members that should have partitions
-        self._placement: Placement  # for these, or for earlier ones
+        self._placement: Placements  # for these, or for earlier ones
         self._is_placed = False  # whether it is for these
-        self._targets: list[list[bytes]] = [[] for _ in range(facts.partitions)]
+        self._targets: list[list[list[bytes]]] = [[] for _ in range(facts.partitions)]  # of each region
         self._stale: set[int] = set()
         self._outbid: dict[int, list[Seat]] = {}  # partition -> seats in this node's entry that others have claimed
         self._unwritten: dict[bytes, Entry] = {}  # entries of other nodes that the store has refused
@@ -192,6 +199,10 @@ class ClusterState:
     def members(self) -> list[Entry]:
         """Return the entries of all members, with the present entry of this node, which others may not have yet."""
         return [self.own if entry.id == self.own.id else entry for entry in self.membership.members()]
+
+    def local_members(self) -> list[Entry]:
+        """Return those of the `members` that are in this node's region."""
+        return [entry for entry in self.members() if not self.peers[entry.id].remote]
 
     def linked_peers(self) -> list[Peer]:
         """Return the peers to which this node has a connection, sorted by id."""
@@ -369,7 +380,7 @@ class ClusterState:
         self.trace("actor.amnesia", key=key[:64])
 
     def vacancies(self, partition: int) -> list[tuple[Peer, int]]:
-        """Return a row for each seat of *partition* that has no owner, and needs a fallback until it has one again.
+        """Return a row for each local seat of *partition* that has no owner, and needs a fallback meanwhile.
 
         Each row is a pair. The first item is a placeholder for the node that the fallback keeps hints for. That node is
         the seat's removed owner, or else a member that is down and may be holding the transfer up. The second item has
@@ -378,12 +389,13 @@ class ClusterState:
         A seat that moves in a healthy cluster gets no fallback: a retry finds its new owner, and keeps the guarantees
         of strict quorums.
         """
-        seats, entries = self.seats, self.membership.entries
+        seats, entries, view = self.seats, self.membership.entries, self.local_view
         if len(seats.owners[partition]) == self.facts.replicas:
             return []
-        down = [peer.id for peer in (*self.view.orders[partition], *self.view.peers) if not peer.usable]
+        # The giver may be in another region, if it has kept the seats of this one.
+        down = [peer.id for peer in (*view.orders[partition], *view.peers, *self.view.peers) if not peer.usable]
         absent: dict[int, bytes] = {}
-        for seat in range(self.facts.replicas):
+        for seat in self.facts.seats_in(self.region):
             if seat in seats.lost.get(partition, ()):
                 absent[seat] = seats.last_owner(partition, seat)
             elif down and seat not in seats.owners[partition]:
@@ -410,12 +422,22 @@ class ClusterState:
         return partition_at(int.from_bytes(object_key[:8], "big"), self.facts.partitions)
 
     def preference(self, partition: int) -> list[bytes]:
-        """Return the whole preference list of *partition*, beyond the first N nodes too, as node ids."""
-        return [peer.id for peer in self.view.orders[partition]]
+        """Return the whole preference list of *partition* in this node's region, as node ids."""
+        return [peer.id for peer in self.local_view.orders[partition]]
 
     def targets(self, partition: int) -> list[bytes]:
-        """Return the targets of *partition*, the nodes that should serve it: the first N of its preference list."""
-        return self._targets[partition][:]
+        """Return the targets of *partition*, the nodes that should serve it: the first N in each region."""
+        regions = self._targets[partition]
+        return regions[0][:] if len(regions) == 1 else list(dict.fromkeys(chain.from_iterable(regions)))
+
+    def seat_groups(self, partition: int) -> list[SeatGroup]:
+        """Return the seats of *partition* region by region, each with the targets among which they are shared out."""
+        owners = sorted(self.seats.owners[partition].items())
+        groups = []
+        for region, targets in enumerate(self._targets[partition]):
+            seats = self.facts.seats_in(region)
+            groups.append(SeatGroup(seats, [owner.node for seat, owner in owners if seat in seats], targets))
+        return groups
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -428,7 +450,7 @@ class ClusterState:
         if peer is None:
             peer = Peer(id=entry.id, name=entry.name, host=host, me=entry.id == self.own.id)
             self.peers[entry.id] = peer
-        peer.host = host
+        peer.host, peer.remote = host, self.facts.region_of(entry.zone) != self.region
         return peer
 
     # ---- from the entries to the view
@@ -448,11 +470,11 @@ class ClusterState:
         """Whether the owners and targets of all partitions follow from the present entries."""
         return self._is_placed and not self._stale
 
-    def placement_job(self) -> Callable[[], Placement]:
+    def placement_job(self) -> Callable[[], Placements]:
         """Return a function that computes the placement for `take_placement`. Any thread may call it."""
-        return partial(self._placing, self._to_place, partitions=self.facts.partitions, replicas=self.facts.replicas)
+        return partial(place_regions, self._to_place, self.facts, self._placing)
 
-    def take_placement(self, placement: Placement) -> None:
+    def take_placement(self, placement: Placements) -> None:
         """Begin to use a placement, unless the members have changed again."""
         if not self._is_placed and placement.members == self._to_place:
             self._set_placement(placement)
@@ -467,7 +489,7 @@ class ClusterState:
         if self._stale:
             self._refresh(set(self._stale))
 
-    def _set_placement(self, placement: Placement) -> None:
+    def _set_placement(self, placement: Placements) -> None:
         self._placement, self._is_placed = placement, True
         self._stale.update(range(self.facts.partitions))
 
@@ -476,7 +498,10 @@ class ClusterState:
         members = self.members()
         peers = [self._peer(entry) for entry in members]
         placed = [entry for entry in members if entry.status is not Status.LEAVING] or members
-        self.view.set_peers(peers, max(1, min(self.facts.replicas, len({entry.host for entry in placed}))))
+        self.view.set_peers(peers, _most_hosts(self.view, placed))
+        if self.local_view is not self.view:
+            local = [entry for entry in placed if not self.peers[entry.id].remote]
+            self.local_view.set_peers([peer for peer in peers if not peer.remote], _most_hosts(self.local_view, local))
         self.replica.shared = self.view.most > 1
         known = self.membership.entries.values()
         moved = self.seats.update([self.own if entry.id == self.own.id else entry for entry in known])
@@ -512,10 +537,22 @@ class ClusterState:
 
         Extra copies only shorten a handover. They must not fill the disk of a node whose streams have paused.
         """
-        members, peers = self._placement.members, self.peers
-        preference = [members[index].id for index in self._placement.ring.at(partition)]
-        targets = self._targets[partition] = preference[: self.facts.replicas]
+        peers, preferences = self.peers, self._placement.preferences(partition)
+        self._targets[partition] = [ids[: self.facts.local_replicas] for ids in preferences]
+        preference = in_turns(preferences, partition)
         row = dict(self.seats.row(partition, preference))
-        extras = [peers[id] for id in targets if id not in row and not self._is_nearly_full(id)]
+        extras = [peers[id] for id in self.targets(partition) if id not in row and not self._is_nearly_full(id)]
         holders = [(peers[id], mask) for id, mask in row.items()]
         self.view.set_row(partition, holders, extras, [peers[id] for id in preference])
+        if self.local_view is not self.view:
+            order = [peers[id] for id in preferences[self.region] if not peers[id].remote]
+            self.local_view.set_row(partition, self._local_holders(holders), (), order)
+
+    def _local_holders(self, holders: list[tuple[Peer, int]]) -> list[tuple[Peer, int]]:
+        """Leave out the remote holders, even those that still keep a seat of this region: no request may go to them."""
+        scope = self.local_view.scope
+        return [(peer, mask & scope) for peer, mask in holders if mask & scope and not peer.remote]
+
+
+def _most_hosts(view: View, placed: list[Entry]) -> int:
+    return max(1, min(view.replicas, len({entry.host for entry in placed})))

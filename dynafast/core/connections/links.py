@@ -207,6 +207,7 @@ class Links:
             "node": own.id,
             "name": own.name,
             **own.start.to_wire(),
+            **({"region": facts.regions[self._cluster.region]} if facts.regions else {}),
             **self._format_switch.told(),
             "ops": [op.value for op in Op],
             **self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer"),

@@ -290,7 +290,8 @@ class _Request:
         meeting = (
             0 if writer.mirror else overlapping(facts.write_quorum, facts.replicas)
         )  # a standby has no other writes
-        self._wanted = {"read": max(least, meeting), "recheck": least, "write": max(least, facts.write_quorum)}
+        in_each_region = facts.replicas - facts.local_replicas + facts.write_quorum  # any so many include W in each
+        self._wanted = {"read": max(least, meeting), "recheck": least, "write": max(least, in_each_region)}
 
     def begin(self) -> None:
         """Read the keys."""

@@ -13,10 +13,11 @@ from dynafast.core.copies import apply_state
 from dynafast.core.copies.apply_state import Row, Writer
 from dynafast.core.copies.standby import Votes
 from dynafast.core.repair.responses import ABSENT
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import APPENDS
 from dynafast.storage.interface import object_key
 
-_SEATS = range(1, 256)  # as bits
+_SEATS = range(1, 1 << SEATS_MAX_COUNT)  # as bits
 
 Load = tuple[str, Peer, list[Any], Any]  # a step of LOAD, to whom, its rows, and which keys these are
 

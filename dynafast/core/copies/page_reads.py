@@ -10,6 +10,8 @@ The node that is asked leads the read:
    key that cannot be read.
 
 Nothing that the first two steps have read is ever written, so GC may run meanwhile.
+
+LOCAL_PAGE does the same with the seats of this node's region alone. It leaves out atomic keys, which those cannot read.
 """
 
 from collections.abc import Generator, Iterator
@@ -19,11 +21,12 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any
 
+from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.feed import live_states
 from dynafast._ext.data.listing import Listing, StatePacker
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import has_seats, majority, overlapping
-from dynafast._ext.request.view import Peer
+from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
@@ -43,6 +46,7 @@ from dynafast.errors import (
     RefusedError,
     UnavailableError,
 )
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import FEED_KEYS_MAX, Op, cursor_at, is_uint, size_of
 from dynafast.storage.interface import SCAN_SIZE, partition_range
 
@@ -54,6 +58,7 @@ READ_COUNT_MAX = 256  # records that one piece of work reads
 PACKED_COUNT = 512  # that it packs
 UNPACKED_COUNT = 256  # that it turns into states as the feed has them
 COST_SIZE = 4096  # this many bytes of records count as one more record
+_SEATS = range(1, 1 << SEATS_MAX_COUNT)  # as bits
 
 Steps = Generator[Step, Any, bool]
 
@@ -98,7 +103,7 @@ class _Budget:
 
 
 class PageReads(RequestHandler):
-    """Responds to PAGE, and to MATCH for the pages of other nodes."""
+    """Responds to PAGE and LOCAL_PAGE, and to MATCH for the pages of other nodes."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -107,9 +112,10 @@ class PageReads(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.PAGE: self._on_page, Op.MATCH: self._on_match}
+        pages = {op: partial(self._on_page, op) for op in (Op.PAGE, Op.LOCAL_PAGE)}
+        return {**pages, Op.MATCH: self._on_match}
 
-    def _on_page(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _on_page(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
         """PAGE [prefix, cursor, end, packed, relay] -> {"page", "states", "cursor", "partitions", "load", "time"}."""
         cluster = self.cluster
         prefix, cursor, end, packed, relay = fields
@@ -127,7 +133,7 @@ class PageReads(RequestHandler):
         self.runner.component(FeedPolls).admit(connection)
         if self._pages.full:
             raise OverloadedError(f"{PAGES_MAX} pages of states are being read at this node", RETRY)
-        page = _Page(self, wanted, end, packed=packed)
+        page = _Page(self, op, wanted, end, packed=packed)
         relayed = None if is_relayed else [*fields[:4], [token_prefix]]
         self._pages.respond(connection, id, page.response(relayed))
 
@@ -239,11 +245,17 @@ class _Page:
     """
 
     handler: PageReads
+    op: Op
     wanted: Selection
     end: int | None
     packed: bool = field(kw_only=True)
     extents: list[_Extent] = field(default_factory=list)
     unsure: set[bytes] = field(default_factory=set)
+
+    @property
+    def view(self) -> View:
+        """The seats that count."""
+        return self.handler.cluster.local_view if self.op is Op.LOCAL_PAGE else self.handler.cluster.view
 
     def response(self, relayed: list[Any] | None) -> Generator[Step, Any, object]:
         """Return the response. A node that cannot read the first partition sends *relayed* to one that can."""
@@ -288,7 +300,7 @@ class _Page:
             extent = handler.extent(self.wanted, after, until, now)
             is_whole = yield from handler.read(extent, self.wanted, budget)
             if extent.seats:
-                extent.votes = ((cluster.me.host, extent.seats),)
+                extent.votes = ((cluster.me.host, extent.seats & self.view.scope),)
                 self.extents.append(extent)
                 self.unsure.update(extent.listing.unsure)
             if not is_whole or handler.is_spent(budget):
@@ -296,15 +308,15 @@ class _Page:
             after = until
 
     def _relay(self, partition: int, fields: list[Any] | None) -> Generator[Step, Any, object]:
-        for peer in self.handler.cluster.view.holders[partition]:
+        for peer in self.view.holders[partition]:
             if fields is not None and not peer.me and peer.usable:
                 with suppress(DynafastError):
-                    return (yield Ask(peer, Op.PAGE, fields))
+                    return (yield Ask(peer, self.op, fields))
         raise UnavailableError(f"no replica of partition {partition} could lead the read", {"partition": partition})
 
     def _match(self, now: int) -> Conversation:
         """Ask one seat after the other, until each extent has enough. The page ends before one that has too few."""
-        holders = self.handler.cluster.view.holders
+        holders = self.view.holders
         for peer in dict.fromkeys(peer for extent in self.extents for peer in holders[extent.partition]):
             asked = [one for one in self.extents if peer in holders[one.partition] and not self._has_enough(one)]
             if asked and not peer.me and peer.usable:
@@ -320,26 +332,28 @@ class _Page:
         match result:
             case [0, _, _]:
                 return
-            case [int(seats), until, None] if until == extent.until and 0 < seats < 256:
+            case [int(seats), until, None] if until == extent.until and seats in _SEATS:
                 pass
-            case [int(seats), bytes(until), list(rows)] if all(map(_is_digest, rows)) and 0 < seats < 256:
+            case [int(seats), bytes(until), list(rows)] if all(map(_is_digest, rows)) and seats in _SEATS:
                 differing = extent.listing.digests().items() ^ dict(rows).items()
                 self.unsure.update(key for key, _ in differing if key > extent.after and self.wanted.has(key))
                 if until < extent.until:
                     self._end_at(until)
             case _:
                 raise PeerProtocolError("a response to MATCH must list [seats, until, null or digests]")
-        extent.votes += ((peer.host, seats),)
+        extent.votes += ((peer.host, seats & self.view.scope),)
 
     def _has_enough(self, extent: _Extent) -> bool:
-        cluster = self.handler.cluster
-        hosts = len({peer.host for peer in cluster.view.holders[extent.partition]})
-        return has_seats(extent.votes, self._quorum(), hosts, cluster.facts.replicas)
+        hosts = len({peer.host for peer in self.view.holders[extent.partition]})
+        return has_seats(extent.votes, self._quorum(), hosts, self.view.replicas)
 
     def _quorum(self) -> int:
         """Return how many seats must be heard: a majority, and enough to see every acknowledged write."""
-        facts = self.handler.cluster.facts
-        return max(majority(facts.replicas), facts.read_quorum, overlapping(facts.write_quorum, facts.replicas))
+        facts, replicas = self.handler.cluster.facts, self.view.replicas
+        return max(majority(replicas), facts.read_quorum, overlapping(facts.write_quorum, replicas))
+
+    def _wants(self, key: bytes) -> bool:
+        return self.op is Op.PAGE or not is_atomic_key(key)
 
     def _end_at(self, until: bytes) -> None:
         """Shorten the page. The last extent's digest may then cover too much, which makes the next seat list it."""
@@ -350,12 +364,14 @@ class _Page:
     def _resolve(self, size: int) -> Generator[Step, Any, list[tuple[bytes, State]]]:
         """Return the states of the unsure keys, by the feed's read. *size*: of the page's values so far."""
         until = self.extents[-1].until if self.extents else b""
-        keys, found = sorted(key for key in self.unsure if key <= until), list[tuple[bytes, State]]()
+        keys = sorted(key for key in self.unsure if key <= until and self._wants(key))
+        found: list[tuple[bytes, State]] = []
         until_ns = self.handler.runner.now_ns + PAGE_NS
         while some := keys[len(found) : len(found) + FEED_KEYS_MAX]:
             count = len(found)
             if not found or (size < 2 * SIZE_MAX and self.handler.runner.now_ns < until_ns):
-                read = partial(self.handler.runner.component(FeedReads).read, [key[8:] for key in some], self._quorum())
+                reads = self.handler.runner.component(FeedReads)
+                read = partial(reads.read, [key[8:] for key in some], self.view, self._quorum())
                 for key, state in zip(some, (yield Await(read)), strict=True):
                     if state is None:
                         break
@@ -371,6 +387,8 @@ class _Page:
         """Yield the records on which enough seats agree, up to *count* at a time."""
         are_all = not self.unsure and self.extents[-1].listing.last <= until
         listed = chain.from_iterable(extent.listing.records.items() for extent in self.extents)
+        if self.op is Op.LOCAL_PAGE:
+            listed = chain(pair for pair in listed if self._wants(pair[0]))
         while records := list(islice(listed, count)):
             yield records if are_all else [pair for pair in records if pair[0] <= until and pair[0] not in self.unsure]
 

@@ -5,11 +5,13 @@ Only synced entries are served: a power cut could take back any other, and with 
 May not: remember anything about a consumer beyond its waiting poll.
 """
 
+from collections import Counter
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from dynafast._ext.request.counting import majority
+from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.advice import no_feed
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
@@ -30,7 +32,7 @@ RETRY = {"retry_after_ms": 100}
 
 def smallest_quorum(facts: ClusterFacts) -> int:
     """Return how many replicas suffice for some write: W for an ordinary key, and a majority for an atomic one."""
-    return min(facts.write_quorum, majority(facts.replicas))
+    return min(facts.write_quorum, majority(facts.local_replicas))
 
 
 @dataclass(slots=True)
@@ -192,9 +194,14 @@ class FeedPolls(BackgroundTask):
     def _write_quorum(self) -> int:
         """Return the least number of hosts that log each acknowledged write.
 
-        That is the smallest quorum, unless some partition is served by fewer hosts.
+        That is the smallest quorum, unless some partition is served by fewer hosts in one region.
         """
         if not self._copies:
-            hosts = min(len({peer.host for peer in holders}) for holders in set(self.cluster.view.holders))
+            hosts = min(map(self._fewest_hosts, set(self.cluster.view.holders)))
             self._copies = max(1, min(hosts, smallest_quorum(self.cluster.facts)))
         return self._copies
+
+    def _fewest_hosts(self, holders: tuple[Peer, ...]) -> int:
+        facts, entries = self.cluster.facts, self.cluster.membership.entries
+        places = {(facts.region_of(entries[peer.id].zone), peer.host) for peer in holders}
+        return min(Counter(region for region, _ in places).values(), default=0)

@@ -22,7 +22,7 @@ from dynafast._ext.data.feed import atomic_state, recalls, state_of
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import has_seats, majority
 from dynafast._ext.request.settle import settle
-from dynafast._ext.request.view import Peer
+from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
@@ -40,7 +40,7 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
-from dynafast.limits import KEY_MAX
+from dynafast.limits import KEY_MAX, SEATS_MAX_COUNT
 from dynafast.protocol import FEED_KEYS_MAX, Op, is_uint
 from dynafast.storage.interface import object_key
 
@@ -51,6 +51,8 @@ RESPONSE_MS = 2000
 State = list[Any]  # as STATES returns it
 Votes = dict[int, int]  # host -> the seats that it has stated, as bits
 Done = Callable[[Any, DynafastError | None], None]
+
+_SEATS = range(1 << SEATS_MAX_COUNT)  # as bits
 
 
 @dataclass(slots=True)
@@ -108,15 +110,15 @@ class FeedReads(RequestHandler):
             self._count -= 1
             connection.reply(id, {"node": self.cluster.own.id, "states": states})
 
-        self.read(keys, 0, reply)
+        self.read(keys, self.cluster.view, 0, reply)
 
-    def read(self, keys: list[bytes], quorum: int, done: Callable[[list[State | None]], None]) -> None:
-        """Read stored keys from a majority of seats, or from *quorum* if that is more. *done* gets their states."""
+    def read(self, keys: list[bytes], view: View, quorum: int, done: Callable[[list[State | None]], None]) -> None:
+        """Read stored keys from a majority of the seats in *view*, or from a larger *quorum*. Call *done* with them."""
 
         def padded(states: list[State | None]) -> None:
             done(states + [None] * (len(keys) - len(states)))
 
-        self.runner.admission.run(lambda: _Read(self, quorum, padded).begin(keys), awaited=True)
+        self.runner.admission.run(lambda: _Read(self, view, quorum, padded).begin(keys), awaited=True)
 
     def ask(self, peer: Peer, op: Op, fields: list[Any], done: Done) -> None:
         """Send CONFIRM or SETTLE to a node, which may be this one."""
@@ -226,9 +228,9 @@ class FeedReads(RequestHandler):
 class _Read:
     """One STATES. It compares the replicas, then resolves the keys on which they differ, and calls *done* once."""
 
-    def __init__(self, handler: FeedReads, quorum: int, done: Callable[[list[State | None]], None]) -> None:
+    def __init__(self, handler: FeedReads, view: View, quorum: int, done: Callable[[list[State | None]], None]) -> None:
         self._handler, self._cluster, self._done = handler, handler.cluster, done
-        self._replicas = self._cluster.facts.replicas
+        self._view, self._replicas = view, view.replicas
         self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
         self._epoch = self._cluster.replica.epoch  # the lowest GC epoch in which one of the records was read
         self._keys: list[_ReadKey] = []
@@ -246,7 +248,7 @@ class _Read:
                 break
             key = object_key(self._handler.runner.requests.position(name), name)
             partition = cluster.partition_of(key)
-            holders = cluster.view.holders[partition]
+            holders = self._view.holders[partition]
             one = _ReadKey(key, holders, len({peer.host for peer in holders}), ABSENT, ABSENT)
             self._keys.append(one)
             with suppress(StoreError):  # the other seats may be enough
@@ -281,9 +283,9 @@ class _Read:
                 merged = one.merged.merge(record)
                 if merged.digest() != one.merged.digest():
                     one.merged, one.synced, self._epoch = merged, {}, min(self._epoch, epoch)
-            _vote(one.heard, peer, seats)
+            self._vote(one.heard, peer, seats)
             if record is one.merged or record.digest() == one.merged.digest():
-                _vote(one.synced, peer, seats)
+                self._vote(one.synced, peer, seats)
         self._awaited -= 1
         self._open = [one for one in self._open if not self._conclude(one) and not self._is_heard(one)]
         if not self._open or not self._awaited:
@@ -315,7 +317,7 @@ class _Read:
     def _written(self, peer: Peer, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:
         for one, (seats, result) in zip(keys, _confirmations(response, len(keys))[1], strict=False):
             if seats and result is True and one.state is None:
-                _vote(one.synced, peer, seats)
+                self._vote(one.synced, peer, seats)
                 self._conclude(one)
         self._advance()
 
@@ -345,9 +347,8 @@ class _Read:
     def _is_heard(self, one: _ReadKey) -> bool:
         return has_seats(one.heard.items(), self._quorum, one.hosts, self._replicas)
 
-
-def _vote(votes: Votes, peer: Peer, seats: int) -> None:
-    votes[peer.host] = votes.get(peer.host, 0) | seats
+    def _vote(self, votes: Votes, peer: Peer, seats: int) -> None:
+        votes[peer.host] = votes.get(peer.host, 0) | seats & self._view.scope
 
 
 def _by_peer(pairs: Iterable[tuple[Peer, _ReadKey]]) -> dict[Peer, list[_ReadKey]]:
@@ -367,7 +368,7 @@ def _confirmations(response: Any, count: int) -> tuple[int, list[list[Any]]]:
 
 
 def _is_confirmation(row: object) -> bool:
-    return type(row) is list and len(row) == 2 and row[0] in range(256) and type(row[1]) in (bool, bytes)
+    return type(row) is list and len(row) == 2 and row[0] in _SEATS and type(row[1]) in (bool, bytes)
 
 
 def _is_atomic_state(state: object) -> bool:

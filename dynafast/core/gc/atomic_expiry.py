@@ -10,7 +10,7 @@ Only a majority must be up, and its disks may be full (``_ext/data/full_disk.pyx
 an agreement of its own. So does every key while one of its replicas runs a release that lacks these two requests.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -25,7 +25,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.gc.page_steps import TIMEOUT_MS, WINDOW_PAGES, PageSteps, Responses, route
 from dynafast.errors import RefusedError, StoreError
-from dynafast.protocol import Op
+from dynafast.protocol import Op, is_uint
 
 QUEUE_BYTES = 4 << 20
 RETRY_NS = 200_000_000  # after the first failure of a page; it doubles with each further one
@@ -187,8 +187,7 @@ class AtomicExpiry(BackgroundTask):
         replicas, hosts = self.cluster.facts.replicas, _count_hosts(page.peers)
         voters = [peer.host for peer in responses.results]
         columns = [
-            seats if isinstance(seats, bytes) and len(seats) == count else bytes(count)
-            for seats in responses.results.values()
+            seats if _are_seats(seats) and len(seats) == count else bytes(count) for seats in responses.results.values()
         ]
         rows = list(zip(*columns, strict=True))
         enough = {
@@ -198,11 +197,11 @@ class AtomicExpiry(BackgroundTask):
 
     # ---- the seats
 
-    def _promise(self, _leader: bytes, keys: list[bytes], epoch: int, ballot: int, states: bytes) -> bytes:
+    def _promise(self, _leader: bytes, keys: list[bytes], epoch: int, ballot: int, states: bytes) -> Sequence[int]:
         self._check_may_vote(epoch)
         return expiring.promise(self.runner.requests, keys, ballot, states)
 
-    def _accept(self, _leader: bytes, keys: list[bytes], epoch: int, records: list[bytes]) -> bytes:
+    def _accept(self, _leader: bytes, keys: list[bytes], epoch: int, records: list[bytes]) -> Sequence[int]:
         self._check_may_vote(epoch)
         return expiring.accept(self.runner.requests, keys, records)
 
@@ -211,6 +210,10 @@ class AtomicExpiry(BackgroundTask):
             raise RefusedError("this node has just started, and has not heard from a peer yet", code="starting")
         if epoch < (own := self.cluster.replica.epoch):
             raise RefusedError(f"this node is at GC epoch {own}", {"round": own}, code="stale-round")
+
+
+def _are_seats(result: object) -> bool:
+    return isinstance(result, bytes) or (isinstance(result, list) and all(map(is_uint, result)))
 
 
 def _count_hosts(peers: Iterable[Peer]) -> int:

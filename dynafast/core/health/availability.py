@@ -1,14 +1,16 @@
 """Counts the partitions that can be read and written with the cluster's quorums, as one node sees its peers.
 
-Keys are spread evenly, so the share of available partitions is also the share of available keys.
+Keys are spread evenly, so the share of available partitions is also the share of available keys. Ordinary keys count as
+available if they are so in this node's region.
 """
 
 from collections import Counter
 from collections.abc import Collection
 
-from dynafast._ext.request.counting import has_seats, majority, shortfall
+from dynafast._ext.request.counting import can_agree, shortfall
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, Component
+from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 
@@ -22,7 +24,7 @@ class _Voters:
 
     def __init__(self, peers: Collection[Peer]) -> None:
         self._peers = set(peers)
-        self._hosts = {peer.host for peer in peers}
+        self._hosts = {peer.host for peer in peers if not peer.remote}  # of the possible fallbacks
 
     def votes(self, seats: Seats) -> list[tuple[int, int]]:
         """Return the votes that a partition's own replicas can cast."""
@@ -42,9 +44,9 @@ class _Voters:
         fallbacks = zip(self._hosts - hosts, missing, strict=False)
         return shortfall([*self.votes(seats), *fallbacks], quorum, spread) is None
 
-    def have_majority(self, seats: Seats, replicas: int) -> bool:
+    def have_majority(self, seats: Seats, facts: ClusterFacts) -> bool:
         """Whether the replicas can agree."""
-        return has_seats(self.votes(seats), majority(replicas), len({peer.host for peer, _ in seats}), replicas)
+        return can_agree(self.votes(seats), len({peer.host for peer, _ in seats}), facts.replicas, facts.local_replicas)
 
 
 class Availability(Component):
@@ -75,18 +77,19 @@ class Availability(Component):
         return frozenset(self.cluster.view.seats(partition)), tuple(self.cluster.seats.lost.get(partition, ()))
 
     def _compute(self, readers: _Voters, writers: _Voters) -> Counts:
-        facts, most = self.cluster.facts, self.cluster.view.most
+        facts, most = self.cluster.facts, self.cluster.local_view.most
         examples = dict(zip(self._layouts, range(facts.partitions), strict=True))
         ordinary, atomic = {"read": 0, "write": 0}, {"read": 0, "write": 0}
         for layout, count in Counter(self._layouts).items():
             seats = tuple(self.cluster.view.seats(examples[layout]))
+            local = tuple(self.cluster.local_view.seats(examples[layout]))
             vacant = tuple(bits for _, bits in self.cluster.vacancies(examples[layout]))
-            if readers.votes(seats) and readers.have_quorum(seats, vacant, facts.read_quorum, most):
+            if readers.votes(local) and readers.have_quorum(local, vacant, facts.read_quorum, most):
                 ordinary["read"] += count
-            if writers.have_quorum(seats, vacant, facts.write_quorum, most):
+            if writers.have_quorum(local, vacant, facts.write_quorum, most):
                 ordinary["write"] += count
-            if readers.have_majority(seats, facts.replicas):
+            if readers.have_majority(seats, facts):
                 atomic["read"] += count
-            if writers.have_majority(seats, facts.replicas):
+            if writers.have_majority(seats, facts):
                 atomic["write"] += count
         return {"ordinary": ordinary, "atomic": atomic}

@@ -26,6 +26,7 @@ from dynafast.core.health.disk_space import space_from_wire, space_to_wire
 from dynafast.core.health.doubt import LEASE_NS, Doubt
 from dynafast.core.health.hint_reports import HintReports
 from dynafast.core.health.monitor import HealthMonitor
+from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, is_uint
@@ -211,6 +212,8 @@ class FailureDetector(BackgroundTask):
             self.runner.component(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.component(Doubt).hear(watch.peer, result, requested_ns)
             self.runner.component(HintReports).hear(watch.peer, result, requested_ns)
+            if "ages" in result:
+                self.runner.component(RegionLag).hear(watch.peer, result["ages"], requested_ns)
             self._judge(watch, now_ns)
 
         self.runner.call(watch.peer, Op.PING, [], RESPONSE_MS, done)
@@ -238,6 +241,8 @@ class FailureDetector(BackgroundTask):
                 response["hinted"] = sorted(self.cluster.replica.hints.pending)
             if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
                 response["pause_gc"] = True
+            if self.cluster.facts.regions and (peer := self.cluster.peers.get(connection.peer)) is not None:
+                response["ages"] = self.runner.component(RegionLag).report(peer)
         connection.reply(id, response)
 
     def _synced(self) -> None:

@@ -24,7 +24,9 @@ class HintReports(Component):
         self._hinted_ns = 0  # the last time at which a peer may still have had such hints
 
     def hear(self, peer: Peer, response: dict[str, Any], requested_ns: int) -> None:
-        """Take the response to a heartbeat."""
+        """Take the response to a heartbeat. Remote peers keep only the writes of their own regions."""
+        if peer.remote:
+            return
         if self._may_hold_hints(response):
             self._holders.add(peer)
             self._hinted_ns = self.runner.now_ns
@@ -36,7 +38,7 @@ class HintReports(Component):
 
     def clear_ns(self) -> int:
         """Return the latest time since which every reachable member has reported no hint for this node, or NEVER_NS."""
-        peers = [peer for peer in self.cluster.view.peers if peer.usable and not peer.me]
+        peers = [peer for peer in self.cluster.local_view.peers if peer.usable and not peer.me]
         oldest_ns = min((self._clear_ns.get(peer, NEVER_NS) for peer in peers), default=self.runner.now_ns)
         return oldest_ns if oldest_ns >= self._hinted_ns else NEVER_NS
 

@@ -6,6 +6,8 @@
 
 Only a fault of the node's own counts. With two of four nodes down, the other two stay, and serve the keys that they
 can. A node cannot tell that it is slow, so each one reports its `Outliers` in heartbeats, and the majority decides.
+
+A node is judged only within its region. Trouble on the links between regions is no fault of any node.
 """
 
 from collections import Counter
@@ -57,6 +59,7 @@ class HealthMonitor(BackgroundTask):
         stepped_down: whether it has such a fault, or had one lately.
         redis_is_closed: whether it takes no more Redis clients, because it stops or leaves.
         reached_hosts: how many hosts it reaches, including its own.
+        reached_local_hosts: how many of those are in its region.
         outliers: its own opinion of its peers.
         redis_hosts: setting -> host, for the Redis ports that do not listen at the host of this node's address. It is
             empty for a port on all interfaces of another IP version.
@@ -66,7 +69,7 @@ class HealthMonitor(BackgroundTask):
         super().__init__(cluster, runner)
         self.fault: Fault | None = None
         self.stepped_down = self.redis_is_closed = False
-        self.reached_hosts = 1
+        self.reached_hosts = self.reached_local_hosts = 1
         self.outliers = Outliers()
         self.redis_hosts: dict[str, str] = {}
         self._reports: dict[bytes, _HealthReport] = {}
@@ -95,7 +98,8 @@ class HealthMonitor(BackgroundTask):
     def hear(self, peer: Peer, report: Any, took_ns: int) -> None:
         """Take in the `report` of a peer, and the round-trip time of its heartbeat. Earlier releases send no report."""
         tells_load = isinstance(report, list) and len(report) > 3 and is_uint(report[3])
-        self.outliers.record(peer.id, took_ns, report[3] if tells_load else 0)
+        if not peer.remote:
+            self.outliers.record(peer.id, took_ns, report[3] if tells_load else 0)
         match report:
             case [int(hosts), list(slow), dict(ports), *later] if all(map(is_uint, ports.values())):
                 told = later[1] if len(later) > 1 and isinstance(later[1], dict) else {}
@@ -120,14 +124,18 @@ class HealthMonitor(BackgroundTask):
         )
 
     def successors(self, setting: str) -> Iterator[tuple[Entry, Address]]:
-        """Yield the healthy members on other hosts that have the Redis port of *setting*, each with its address."""
-        for id, report in self._reports.items():
+        """Yield the healthy local members on other hosts that have the Redis port of *setting*, with its address."""
+        for id, report in self._local_reports().items():
             entry = self.cluster.membership.entries[id]
             if setting in report.ports and entry.host != self.cluster.own.host and self._is_usable(id):
                 yield entry, Address(report.redis_hosts.get(setting, host_of(entry.address)), report.ports[setting])
 
     def _is_usable(self, id: bytes) -> bool:
         return id in self.cluster.peers and self.cluster.peers[id].usable
+
+    def _local_reports(self) -> dict[bytes, _HealthReport]:
+        peers = self.cluster.peers
+        return {id: report for id, report in self._reports.items() if not peers[id].remote}
 
     # ---- verdicts
 
@@ -139,12 +147,15 @@ class HealthMonitor(BackgroundTask):
         cluster, members = self.cluster, self.cluster.members()
         connected = [entry for entry in members if cluster.peers[entry.id].link is not None]
         self._reports = {entry.id: self._reports[entry.id] for entry in connected if entry.id in self._reports}
-        self.outliers.judge([entry for entry in connected if entry.host != cluster.own.host], now_ns)
+        local = cluster.local_members()
+        others = [entry for entry in local if cluster.peers[entry.id].link is not None]
+        self.outliers.judge([entry for entry in others if entry.host != cluster.own.host], now_ns)
+        self.reached_local_hosts = len({entry.host for entry in local if self._is_usable(entry.id)})
         self.reached_hosts = len({entry.host for entry in members if self._is_usable(entry.id)})
         slow = self._count_votes(members)
         for id, peer in cluster.peers.items():
             peer.slow = id in slow
-        self._follow(self._diagnose(hosts=len({entry.host for entry in members})), now_ns)
+        self._follow(self._diagnose(hosts=len({entry.host for entry in local})), now_ns)
         self._check_store(now_ns)
 
     def _count_votes(self, members: list[Entry]) -> set[bytes]:
@@ -156,16 +167,21 @@ class HealthMonitor(BackgroundTask):
             entry.id
             for entry in members
             if votes[entry.id] >= BAD_LINKS_MIN
-            and 2 * votes[entry.id] > sum(voter.host != entry.host for voter in voters)
+            and 2 * votes[entry.id] > sum(self._can_judge(voter, entry) for voter in voters)
         }
+
+    def _can_judge(self, voter: Entry, entry: Entry) -> bool:
+        region_of = self.cluster.facts.region_of
+        return voter.host != entry.host and region_of(voter.zone) == region_of(entry.zone)
 
     def _diagnose(self, *, hosts: int) -> Fault | None:
         if self.cluster.clock.ahead:
             return Fault.CLOCK_AHEAD
         # The hosts that this node cannot reach may all be dead. But it has no majority for any key then either.
-        if self.reached_hosts < majority(self.cluster.view.most) <= hosts - self.reached_hosts:
+        if self.reached_local_hosts < majority(self.cluster.local_view.most) <= hosts - self.reached_local_hosts:
             return Fault.CUT_OFF
-        most_hosts = max((report.hosts for id, report in self._reports.items() if self._is_usable(id)), default=0)
+        reports = self._local_reports()
+        most_hosts = max((report.hosts for id, report in reports.items() if self._is_usable(id)), default=0)
         if most_hosts >= self.reached_hosts + BAD_LINKS_MIN:
             return Fault.PARTLY_CUT_OFF
         return Fault.SLOW if self.cluster.me.slow else None

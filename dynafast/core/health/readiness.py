@@ -28,9 +28,9 @@ class Readiness:
             return Fault.CLOCK_AHEAD.value
         if self._runner.component(HealthMonitor).fault is Fault.PARTLY_CUT_OFF:
             return Fault.PARTLY_CUT_OFF.value
-        reached = [entry for entry in cluster.members() if entry.id != own.id and cluster.peers[entry.id].usable]
+        reached = [entry for entry in cluster.local_members() if entry.id != own.id and cluster.peers[entry.id].usable]
         hosts = len({entry.host for entry in (own, *reached)})
-        needed = min(max(cluster.facts.read_quorum, cluster.facts.write_quorum), cluster.view.most)
+        needed = min(max(cluster.facts.read_quorum, cluster.facts.write_quorum), cluster.local_view.most)
         if hosts < needed:
             return f"a quorum needs {needed} hosts, and this node reaches {hosts}"
         # After a start at a new IP address, DNS caches may hide this node from peers that it can reach itself. Later, a

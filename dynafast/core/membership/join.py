@@ -42,20 +42,28 @@ def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, o
 
 
 def asking(
-    own: Entry, *, replace: str | None, wishes: Mapping[str, int | None], replace_host: str | None = None
+    own: Entry,
+    *,
+    replace: str | None,
+    wishes: Mapping[str, object],
+    replace_host: str | None = None,
+    has_zone: bool = True,
 ) -> bytes:
     """Return the frames of a HELLO and a JOIN. The JOIN has the request id 1.
 
     Args:
         own: the entry that the node wants to join with.
         replace: the name of the dead member whose place the node takes; None: it replaces no member.
-        wishes: the ``partitions``, ``replicas``, ``r`` and ``w`` that the cluster must have; None or missing: any.
+        wishes: the `ClusterFacts.settings` that the cluster must have; None or missing: any.
         replace_host: the dead host whose place the node's machine takes; None: it replaces no host.
+        has_zone: whether the zone of *own* was chosen. Otherwise the node may `inherit` another.
     """
     request = {
         "node": own.id,
         "name": own.name,
-        **{wish: wishes.get(wish) for wish in ("partitions", "replicas", "r", "w")},
+        **{wish: wishes.get(wish) for wish in ("partitions", "replicas", "r", "w", "regions")},
+        "zone": own.zone if has_zone else None,
+        "host": own.host,
         "hash": HASH_NAME,
         "replace": replace,
     }
@@ -112,6 +120,8 @@ def inherit(entry: Entry, response: dict[str, Any], *, replace: str | None, give
         entry = changed(entry, host=worker.host)
     models = [other for other in known if other.member and other.host == entry.host]
     models += [other for other in predecessors if other.host in machines or entry.host != entry.name]
+    if "regions" in response:  # there, a node cannot do without a zone
+        models += predecessors or [other for other in known if other.host == replace]
     return changed(entry, zone=models[0].zone) if models and "zone" not in given else entry
 
 

@@ -11,6 +11,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.entries import Entry, is_node_id
 from dynafast.core.cluster.identity import load_era
+from dynafast.core.cluster.regions import zone_problem, zone_remedy
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.membership.gossip import PERIOD_NS, Gossip
@@ -27,8 +28,6 @@ AWAY_NS = 3_000_000_000
 RESERVE_NS = 10_000_000_000  # how long a name is kept for a node that was admitted with it, and not heard of yet
 
 assert AWAY_NS > PERIOD_NS, "Gossip must have time to tell that the successor has gone."
-
-_FIXED = ("partitions", "replicas", "r", "w", "hash")
 
 
 class JoinServer(BackgroundTask):
@@ -80,6 +79,8 @@ class JoinServer(BackgroundTask):
         if host is not None and not is_label(host):
             raise PeerProtocolError("a JOIN must name the host that it replaces, or null")
         self._check_facts(request)
+        if self.cluster.facts.regions:
+            self._check_region(request)
         if self.cluster.clock.ahead:
             raise RefusedError(
                 f"the clock of {self.cluster.own.name} is wrong: join through another node", code="clock-ahead"
@@ -202,15 +203,36 @@ class JoinServer(BackgroundTask):
         return None
 
     def _check_facts(self, request: dict[str, Any]) -> None:
-        facts = self.cluster.facts.to_wire()
-        for name in _FIXED:
+        facts = self.cluster.facts
+        for name, value in {**facts.settings(), "hash": facts.hash}.items():
             asked = request.get(name)
-            if asked is not None and asked != facts[name]:
+            if asked is not None and asked != value:
                 raise RefusedError(
-                    f"the cluster has {name}={facts[name]}, the joining node was given {asked}: leave it unset",
-                    {"setting": name, "cluster": facts[name]},
+                    f"the cluster has {name}={value or 'none'}, the joining node was given {asked}: leave it unset",
+                    {"setting": name, "cluster": value},
                     code="config-mismatch",
                 )
+
+    def _check_region(self, request: dict[str, Any]) -> None:
+        """Refuse a node that would be in no region, or in another than its host or its predecessor."""
+        facts, zone = self.cluster.facts, request.get("zone")
+        if "zone" not in request:
+            message = "this cluster has regions, which the joining node's release does not know: install 0.4.0 or later"
+            raise RefusedError(message, code="version-mismatch")
+        replaced = request.get("replace") or request.get("replace_host")
+        related = [
+            entry
+            for entry in self.cluster.members()
+            if entry.host == request.get("host") or replaced in (entry.name, entry.host)
+        ]
+        if not isinstance(zone, str):  # the node takes the zone of a related one
+            problem = None if related else f"this cluster has regions: {zone_remedy(facts.regions)}"
+        elif (problem := zone_problem(zone, facts.regions)) is None:
+            for entry in related:
+                if not zone.startswith(region := facts.regions[facts.region_of(entry.zone)]):
+                    problem = f"{entry.name} is in region {region}, so this node must be too: {zone_remedy([region])}"
+        if problem is not None:
+            raise RefusedError(problem, {"setting": "zone"}, code="config-mismatch")
 
     def _check_name(self, name: str, asker: bytes) -> None:
         holder, until = self._promised.get(name, (asker, 0))

@@ -403,22 +403,24 @@ class MemberChanges(BackgroundTask):
         return 2 * (len(heard) + 1) > len(peers) + 1
 
     def _check_hosts(self, entry: Entry) -> None:
-        """Raise RefusedError if the cluster would lose a host with the node, and have fewer hosts than replicas."""
-        stay = self._staying(entry.id)
-        if entry.host not in stay and len(stay) < self.cluster.facts.replicas:
+        """Raise RefusedError if the node's region would lose a host with it, and have fewer hosts than replicas."""
+        facts = self.cluster.facts
+        stay, region = self._staying(entry), facts.region_of(entry.zone)
+        if entry.host not in stay and len(stay) < facts.local_replicas:
+            where = f" in region {facts.regions[region]}" if facts.regions else ""
             raise RefusedError(
-                f"without {entry.name} there would be {len(stay)} hosts for {self.cluster.facts.replicas} replicas:"
+                f"without {entry.name} there would be {len(stay)} hosts for {facts.local_replicas} replicas{where}:"
                 " let another node join first, or replace it",
-                {"hosts": len(stay), "replicas": self.cluster.facts.replicas},
+                {"hosts": len(stay), "replicas": facts.local_replicas},
                 code="too-few-hosts",
             )
 
-    def _staying(self, without: bytes) -> set[str]:
-        entries = [
-            entry for entry in self.cluster.membership.members() if entry.id not in (without, self.cluster.own.id)
-        ]
-        entries += [self.cluster.own] if without != self.cluster.own.id else []
-        return {entry.host for entry in entries if entry.status is not Status.LEAVING}
+    def _staying(self, without: Entry) -> set[str]:
+        """Return the hosts that stay in the region of a node that goes."""
+        cluster, region_of = self.cluster, self.cluster.facts.region_of
+        entries = [entry for entry in cluster.membership.members() if entry.id != cluster.own.id] + [cluster.own]
+        staying = [entry for entry in entries if entry.id != without.id and entry.status is not Status.LEAVING]
+        return {entry.host for entry in staying if region_of(entry.zone) == region_of(without.zone)}
 
     def _ask_all(self, kind: str, entry: Entry, done: Done, *, reachable_suffice: bool) -> None:
         """Ask all members for their permits, this node first.

@@ -5,7 +5,7 @@ A thread computes the placement, and the stale partitions are refreshed in group
 """
 
 from dynafast.core.background.runner import BackgroundRunner, Component
-from dynafast.core.cluster.placement import Placement
+from dynafast.core.cluster.regions import Placements
 from dynafast.core.cluster.state import ClusterState
 
 
@@ -25,7 +25,7 @@ class ViewRefresh(Component):
             self._is_waiting = True
             self.runner.admission.later(self._refresh, awaited=True)
 
-    def _take_placement(self, placement: Placement) -> None:
+    def _take_placement(self, placement: Placements) -> None:
         self._is_placing = False
         self.runner.requests.commit()
         self.runner.admission.absorb(lambda: self.cluster.take_placement(placement))

@@ -99,7 +99,7 @@ def _sections(session: Session) -> dict[str, dict[str, object]]:
             "cluster_id": cluster.facts.cluster.hex(),
             "members": len(members),
             "members_alive": sum(cluster.peers[entry.id].usable or entry.id == cluster.own.id for entry in members),
-            "replicas": cluster.facts.replicas,
+            "replicas": cluster.facts.local_replicas,
             "r": cluster.facts.read_quorum,
             "w": cluster.facts.write_quorum,
         },

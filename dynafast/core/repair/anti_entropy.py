@@ -43,6 +43,7 @@ from dynafast.protocol import Op
 LOOK_NS = 100_000_000
 PERIOD_MIN_NS = 1_000_000_000  # between two comparisons of a pair, while something differs
 PERIOD_MAX_NS = 16_000_000_000  # while nothing does
+REMOTE_PERIOD_MIN_NS = 4_000_000_000  # between regions, where writes in flight make some roots differ all the time
 CONVERSATIONS_MAX = 8
 DIFFERING_MAX = 256  # partitions of a pair that are repaired between two comparisons
 FAN_OUT = 16
@@ -59,7 +60,7 @@ class Pair:
         self.peer = peer
         self.shared = shared
         self.next_ns = first_ns
-        self.period_ns = PERIOD_MIN_NS
+        self.period_ns = self.least_period_ns = REMOTE_PERIOD_MIN_NS if peer.remote else PERIOD_MIN_NS
         self.comparing = False  # whether roots are being compared
         self.left = 0  # partitions still to be repaired before the next comparison
         self.failure = ""  # why the last attempt failed, kept until all is equal: each reason is logged once
@@ -68,6 +69,8 @@ class Pair:
         self.moved = 0  # records exchanged since the last comparison
         self.differing: frozenset[int] = frozenset()  # partitions whose roots differed in the last comparison
         self.agreed: tuple[int, int] | None = None  # the sequences of both stores when all roots were equal
+        self.compared_ns = 0  # when the last comparison of all shared partitions began
+        self.equal_ns: dict[int, int] = {}  # for those that differed in it: when they were last equal, or repaired
 
 
 class AntiEntropy(BackgroundTask):
@@ -87,7 +90,7 @@ class AntiEntropy(BackgroundTask):
         pair = self._pairs.get(peer.id)
         if pair is not None:
             pair.agreed = None
-            pair.period_ns = PERIOD_MIN_NS
+            pair.period_ns = pair.least_period_ns
             pair.next_ns = self.runner.now_ns + self.runner.jitter(PERIOD_MIN_NS)
 
     def changed(self, partitions: set[int]) -> None:
@@ -111,6 +114,17 @@ class AntiEntropy(BackgroundTask):
     def differ(self) -> list[int]:
         """Return the partitions whose roots differed from those of a peer in the last comparison."""
         return sorted(set().union(*(pair.differing for pair in self._pairs.values())))
+
+    def repaired_ns(self, peer: Peer) -> int | None:
+        """Return a time such that this node and *peer* have exchanged all records that they had by then.
+
+        None: this node does not know, for example because the peer does the comparing.
+        """
+        pair = self._pairs.get(peer.id)
+        if pair is not None:
+            return min(pair.equal_ns.values(), default=pair.compared_ns) or None
+        shares_nothing = _works_for(self.cluster.own.id, peer.id) and not self._outdated
+        return self.runner.now_ns if shares_nothing else None
 
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
@@ -150,20 +164,24 @@ class AntiEntropy(BackgroundTask):
         pair.next_ns = self.runner.now_ns + self.runner.jitter(pair.period_ns)
         if theirs is not None and pair.agreed == (ours, theirs):
             return
-        before, found = pair.differing, set[int]()
+        before, found, began_ns = pair.differing, set[int](), self.runner.now_ns
         pair.comparing, pair.whole, pair.moved, pair.agreed = True, True, 0, None
 
         def done(error: DynafastError | None) -> None:
             pair.comparing = False
             pair.differing = frozenset(found)
+            if error is None and pair.whole:
+                pair.equal_ns = {partition: pair.equal_ns.get(partition, pair.compared_ns) for partition in found}
+                pair.compared_ns = began_ns
             if error is not None:
                 pair.differing |= before
                 self._failed(pair, error)
             elif not pair.whole and not found:
-                pair.period_ns = PERIOD_MIN_NS
+                pair.period_ns = pair.least_period_ns
             elif found:
-                pair.period_ns = PERIOD_MIN_NS
-                again = sorted(found & before)[:DIFFERING_MAX]
+                pair.period_ns = pair.least_period_ns
+                oldest_first = sorted(found & before, key=lambda one: (pair.equal_ns.get(one, 0), one))
+                again = sorted(oldest_first[:DIFFERING_MAX])
                 pair.left = len(again)
                 self._queue = [(pair, partition) for partition in reversed(again)] + self._queue
             else:
@@ -190,7 +208,7 @@ class AntiEntropy(BackgroundTask):
                     found.add(partition)
 
     def _failed(self, pair: Pair, error: DynafastError) -> None:
-        pair.period_ns = PERIOD_MIN_NS
+        pair.period_ns = pair.least_period_ns
         pair.refused = follow_refusal(self.cluster, error, pair.refused)
         if str(error) != pair.failure:
             pair.failure = str(error)
@@ -199,10 +217,14 @@ class AntiEntropy(BackgroundTask):
     # ---- one partition
 
     def _mend(self, pair: Pair, partition: int) -> None:
+        began_ns = self.runner.now_ns
+
         def done(error: DynafastError | None) -> None:
             pair.left -= 1
             if error is not None:
                 self._failed(pair, error)
+            elif partition in pair.equal_ns:
+                pair.equal_ns[partition] = began_ns
             if not pair.left and pair.moved:
                 self.runner.trace("repair.done", peer=pair.peer.name, records=pair.moved)
 

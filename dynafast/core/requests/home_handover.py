@@ -13,7 +13,7 @@ It settles when `PATIENCE_NS` has passed, it reaches the partition's replicas, a
 since the handover that it has no hint for this node.
 
 Unreachable members are not waited for. If one of them holds a hint, that write can later become the sibling of an
-update.
+update. Each region has homes of its own, so only the members of this node's region count.
 """
 
 from enum import IntEnum
@@ -70,9 +70,10 @@ class Handover(BackgroundTask):
         """See `Component`."""
         self._health = []
 
-    def linked(self, _peer: Peer) -> None:
+    def linked(self, peer: Peer) -> None:
         """Read quorums again: the peer may have coordinated writes in this node's place while they had no link."""
-        self._unsettle()
+        if not peer.remote:
+            self._unsettle()
 
     def tick(self, now_ns: int) -> None:
         """Follow the view, and take the next step for each partition that is not settled."""
@@ -88,7 +89,7 @@ class Handover(BackgroundTask):
         if self._claims:
             self._grant(_overdue(self._claims, now_ns))
             # A node that has just started may have no connection to the present home yet.
-            if now_ns - self._started_ns >= PATIENCE_NS or all(peer.usable for peer in self.cluster.view.peers):
+            if now_ns - self._started_ns >= PATIENCE_NS or all(peer.usable for peer in self.cluster.local_view.peers):
                 self._ask()
         if self._new and self._complete:
             self._settle(now_ns)
@@ -112,10 +113,10 @@ class Handover(BackgroundTask):
             self._new[partition] = self.runner.now_ns
 
     def _follow_view(self) -> None:
-        health = [(peer.usable, peer.slow, peer.full) for peer in self.cluster.view.peers]
+        health = [(peer.usable, peer.slow, peer.full) for peer in self.cluster.local_view.peers]
         if health == self._health:
             return
-        reachable = {peer for peer in self.cluster.view.peers if peer.usable}
+        reachable = {peer for peer in self.cluster.local_view.peers if peer.usable}
         if reachable - self._reachable:
             self._unsettle()  # a peer that this node could not reach may not have reached this node either
         peers, zone = self.cluster.peers, self.cluster.own.zone
@@ -127,7 +128,7 @@ class Handover(BackgroundTask):
         self._complete = set(filter(self._reaches_replicas, own))
 
     def _reaches_replicas(self, partition: int) -> bool:
-        return self._reachable.issuperset(self.cluster.view.holders[partition])
+        return self._reachable.issuperset(self.cluster.local_view.holders[partition])
 
     def _unsettle(self) -> None:
         self._grant(self._own - self._claims.keys())
@@ -139,7 +140,7 @@ class Handover(BackgroundTask):
     def _ask(self) -> None:
         if self._awaited or not self._claims:
             return
-        peers = [peer for peer in self.cluster.view.peers if peer.usable and not peer.me]
+        peers = [peer for peer in self.cluster.local_view.peers if peer.usable and not peer.me]
         claims = sorted(self._claims)
         self._unopposed, self._awaited = set(claims), len(peers)
         for peer in peers:

@@ -15,7 +15,7 @@ from dynafast.limits import (
     KEY_MAX,
     RANGE_MAX,
     RANGE_MAX_COUNT,
-    REPLICAS_MAX_COUNT,
+    SEATS_MAX_COUNT,
     TIMEOUT_DEFAULT_MS,
     TIMEOUT_MAX_MS,
 )
@@ -27,8 +27,8 @@ _STRINGS = frozenset({"start", "stop", "prefix", "cursor"})
 _NUMBERS = {
     "limit": (1, RANGE_MAX_COUNT),
     "bytes": (1, RANGE_MAX),
-    "r": (1, REPLICAS_MAX_COUNT),
-    "pr": (1, REPLICAS_MAX_COUNT),
+    "r": (1, SEATS_MAX_COUNT),
+    "pr": (1, SEATS_MAX_COUNT),
     "timeout": (1, TIMEOUT_MAX_MS),
     "time": (0, 2**64 - 1),
 }
@@ -64,7 +64,7 @@ class Ranges(RequestHandler):
                 raise BadRequestError("options r and pr do not apply to atomic items, which are read from a majority")
             stored, need = ATOMIC_PREFIX + stored, majority(facts.replicas)
         elif options.get("majority"):
-            need = max(need, majority(facts.replicas))
+            need = max(need, majority(facts.local_replicas))
         self.cluster.clock.observe(options.get("time", 0))
         span, timeout_ms = self._span(stored, options), options.get("timeout", TIMEOUT_DEFAULT_MS)
         self.runner.requests.read_range(connection, id, span, need, timeout_ms, [op.value, key, options])

@@ -20,8 +20,8 @@ from typing import Any, NamedTuple
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.listing import compare_rows, live_keys, read_rows
 from dynafast._ext.data.record import Record, seal_context
-from dynafast._ext.request.counting import shortfall
-from dynafast._ext.request.view import Peer
+from dynafast._ext.request.counting import hosts_to_agree, majority, shortfall
+from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversations, Rest, Step
@@ -246,12 +246,11 @@ class Scans(BackgroundTask):
         With the *root* of its tree, this node counts too, and replicas with the same root are left out of the result.
         """
         view = self.cluster.view
-        hosts = len({peer.host for peer in view.holders[partition]})
         votes = [] if root is None else [(self.cluster.me.host, view.own[partition])]
-        others = (peer for peer in view.holders[partition] if not peer.me and peer.usable)
+        others = (peer for peer in self._sources(partition, need) if not peer.me and peer.usable)
         responses: list[tuple[Peer, Listed]] = []
         failure = ""
-        while (missing := shortfall(votes, need, hosts)) is not None:
+        while (missing := self._shortfall(partition, votes, need)) is not None:
             if (peer := next(others, None)) is None:
                 needed, reachable = missing
                 raise UnavailableError(
@@ -268,6 +267,26 @@ class Scans(BackgroundTask):
             except DynafastError as error:
                 failure = f": {error}"
         return responses
+
+    def _sources(self, partition: int, need: int) -> list[Peer]:
+        """Return the replicas that can count for a quorum of *need*, the local ones first."""
+        view, local = self.cluster.view, self.cluster.local_view
+        remote = view.holders[partition] if need > local.replicas else ()
+        return list(dict.fromkeys([*local.holders[partition], *remote]))
+
+    def _shortfall(self, partition: int, votes: list[tuple[int, int]], need: int) -> tuple[int, int] | None:
+        """Return what `shortfall` does. As for a get, a quorum above N spans regions, and includes a local one."""
+
+        def within(view: View, wanted: int) -> tuple[int, int] | None:
+            hosts = len({peer.host for peer in view.holders[partition]})
+            if wanted == majority(view.replicas):  # as for atomic keys
+                hosts = hosts_to_agree(hosts, cluster.facts.local_replicas)
+            return shortfall([(host, seats & view.scope) for host, seats in votes], wanted, hosts)
+
+        cluster = self.cluster
+        if need <= cluster.local_view.replicas:
+            return within(cluster.local_view, need)
+        return within(cluster.local_view, cluster.facts.local_quorum) or within(cluster.view, need)
 
     def _seats_if_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, int]:
         """Return the seats of *peer* if its tree of the partition has the same *root*, and otherwise 0."""

@@ -84,11 +84,13 @@ class Copying:
         """Return the node to compare with, or None.
 
         The first choice is the node that can give a seat, then any that serves the partition or has given a seat away.
+        Nodes of this region go before remote ones.
         """
         cluster, giver = self._cluster, self._needs.giver(partition)
         order = ([] if giver is None else [giver]) + cluster.seats.holders(partition)
         order += [owner.node for _, owner in sorted(cluster.seats.moving.get(partition, {}).items())]
         usable = [id for id in order if id != cluster.own.id and cluster.peers[id].link is not None]
+        usable.sort(key=lambda id: cluster.peers[id].remote)
         return next((id for id in usable if not cluster.peers[id].suspected), usable[0] if usable else None)
 
     def _compare_roots(self, source: bytes, transfers: list[Transfer]) -> Conversation:

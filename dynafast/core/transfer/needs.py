@@ -20,10 +20,13 @@ class Needs:
         cluster = self._cluster
         if self.given_back(partition) is not None:
             return True
-        if cluster.seats.serves(cluster.own.id, partition):
-            lost = partition in cluster.seats.lost and self.lost_seat(partition) is not None
-            return lost or self.giver(partition) is not None
-        return cluster.own.id in cluster.targets(partition)
+        groups = [group for group in cluster.seat_groups(partition) if cluster.own.id in group.targets]
+        if any(cluster.own.id not in group.owners for group in groups):
+            return True
+        if not groups:
+            return False
+        lost = partition in cluster.seats.lost and self.lost_seat(partition) is not None
+        return lost or self.giver(partition) is not None
 
     def is_outdated(self, transfer: Transfer) -> bool:
         """Whether the seat of *transfer* is taken, or its giver or a donor is gone, whose seats must be claimed."""
@@ -39,38 +42,21 @@ class Needs:
         return None
 
     def giver(self, partition: int) -> bytes | None:
-        """Return the owner that this node, a target, may ask for a seat; None if there is none.
-
-        If there are fewer targets than seats, a target that has a seat also takes those of nodes that are not
-        targets. No other node would.
-        """
-        cluster, seats = self._cluster, self._cluster.seats
-        targets = cluster.targets(partition)
-        if not seats.serves(cluster.own.id, partition):
-            return seats.giver(partition, cluster.own.id, targets)
-        if len(targets) < cluster.facts.replicas and cluster.own.id in targets:
-            for _, owner in sorted(seats.owners[partition].items()):
-                if owner.node not in targets:
-                    return owner.node if all(seats.serves(id, partition) for id in targets) else None
-        return None
+        """Return the owner that this node, a target, may ask for a seat; None if there is none."""
+        groups, own = self._cluster.seat_groups(partition), self._cluster.own.id
+        return next((owner for group in groups for owner in group.owners if group.may_give(owner, own)), None)
 
     def lost_seat(self, partition: int) -> Seat | None:
-        """Return the seat that this node should claim, or None.
-
-        A gift that its receiver cannot take any more comes first. The lost seats are shared out among the targets
-        without a seat, one each. If there are fewer targets than seats, the remaining lost seats are shared out among
-        all targets: else nobody would serve them.
-        """
+        """Return the seat that this node should claim, or None. A gift that its receiver cannot take comes first."""
         cluster = self._cluster
         back = self.given_back(partition)
         if back is not None:
             return back
         lost = sorted({**cluster.seats.lost.get(partition, {}), **self._vacant(partition)}.items())
-        targets = cluster.targets(partition)
-        heirs = [id for id in targets if not cluster.seats.serves(id, partition)]
-        if len(targets) < cluster.facts.replicas:
-            heirs += targets * len(lost)
-        shares = zip(lost, heirs, strict=False)
+        shares: list[tuple[tuple[int, int], bytes]] = []
+        for group in cluster.seat_groups(partition) if lost else ():
+            of_group = [(seat, k) for seat, k in lost if seat in group.seats]
+            shares += zip(of_group, group.heirs(len(of_group)), strict=False)
         return next((Seat(partition, seat, k + 1) for (seat, k), id in shares if id == cluster.own.id), None)
 
     def _vacant(self, partition: int) -> dict[int, int]:

@@ -167,23 +167,10 @@ class TransferSender(BackgroundTask):
     def _seat_for(self, asker: bytes, partition: int) -> Seat | None:
         """Return the seat that this node may give to *asker*, or None."""
         cluster = self.cluster
-        targets = cluster.targets(partition)
-        own = cluster.seats.seats_of(cluster.own.id, partition)
-        if (
-            asker not in targets
-            or (cluster.seats.serves(asker, partition) and not self._is_left_over(partition, targets))
-            or partition in cluster.seats.moving
-            or not cluster.seats.can_give(partition, cluster.own.id, targets)
-            or self.runner.component(Claim).granted(partition)
-        ):
+        if partition in cluster.seats.moving or self.runner.component(Claim).granted(partition):
             return None
-        return own[-1]
-
-    def _is_left_over(self, partition: int, targets: list[bytes]) -> bool:
-        """Whether this node's seats must go to targets that already have one.
-
-        That is so when this node is not a target, there are fewer targets than seats, and every target has a seat.
-        """
-        cluster = self.cluster
-        few = len(targets) < cluster.facts.replicas
-        return few and cluster.own.id not in targets and all(cluster.seats.serves(id, partition) for id in targets)
+        own = cluster.seats.seats_of(cluster.own.id, partition)
+        for group in cluster.seat_groups(partition):
+            if group.may_give(cluster.own.id, asker):
+                return [seat for seat in own if seat.seat in group.seats][-1]
+        return None
