@@ -25,6 +25,8 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
         return ""
     names, cost = (("w", "pw", "dw"), _UNSEEN) if op == Op.PUT else (("r", "pr"), _STALE)
     first = "Free disk space" if error.details.get("full") else _RETRY
+    if " across regions" in str(error.args[0]):
+        first = "Retry when another region can be reached"
     needed, reachable = error.details.get("needed"), error.details.get("reachable")
     if not (isinstance(needed, int) and isinstance(reachable, int) and reachable < needed):
         return first
@@ -42,7 +44,9 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
     if reachable:
         lower = [name for name in names if options.get(name, needed if name == names[0] else 0) > reachable]
         remedies.append(" and ".join(f"{name}={reachable}" for name in lower or names[:1]))
-        if op == Op.PUT:
+        if op == Op.PUT and " across regions" in str(error.args[0]):
+            cost += ", and it is lost if this region is"
+        elif op == Op.PUT:
             cost += f", and it is lost if {'one disk fails' if reachable == 1 else f'{reachable} disks fail'}"
     if options.get("sloppy") is False:
         remedies.append("sloppy=True (if a node is up that is no replica of the key)")

@@ -18,6 +18,7 @@ from dynafast.address import Address, parse_address
 from dynafast.cli.output import warn
 from dynafast.client.secure import SCHEME
 from dynafast.errors import DynafastError, NotReachedError, RequestTimeoutError
+from dynafast.protocol import all_nodes
 
 STRAGGLER_S = 0.5
 
@@ -101,7 +102,7 @@ def _survey(
         try:
             with connect(address) as client:
                 ring = client.ring(at=address)
-                is_named = address in last or _overlap(last, [node["address"] for node in ring["nodes"]])
+                is_named = address in last or _overlap(last, [node["address"] for node in all_nodes(ring)])
                 was_named = not is_named and _overlap(last, _former_addresses(client, address))
             arrivals.put((address, _Response(ring["cluster"], is_named, was_named)))
         except DynafastError as error:

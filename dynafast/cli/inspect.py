@@ -15,7 +15,15 @@ from dynafast.client.latencies import quantile_s
 from dynafast.config import OPTIONS, default_of
 from dynafast.hosts import collective_names, node_warnings
 from dynafast.web.outages import outage_warnings
-from dynafast.wording import availability_lines, duration_text, garbage_text, overload_text, size_text, streaming_text
+from dynafast.wording import (
+    availability_lines,
+    duration_text,
+    garbage_text,
+    overload_text,
+    region_text,
+    size_text,
+    streaming_text,
+)
 
 WORK_ROWS_MAX = 20
 
@@ -54,9 +62,12 @@ def status(*, config: bool, explain: bool, nodes: bool, as_json: bool, at: tuple
     else:
         cluster = found["cluster"]
         facts = "  ".join(f"{name}={cluster[name]}" for name in ("partitions", "replicas", "r", "w"))
+        facts += f"  region={cluster['region']}" if "region" in cluster else ""
         click.echo(f"cluster {cluster['id']}  {facts}")
         for line in availability_lines(found.get("available_partitions", {}), cluster["partitions"]):
             print_text(line)
+        for region in found.get("regions", ()):
+            print_text(region_text(region))
         if "standby" in found:
             print_text(_standby_text(found["standby"]))
         show_members(found["members"], cluster["partitions"], all_nodes=nodes)

@@ -21,7 +21,7 @@ from dynafast.cli.output import cell, print_json, print_table, print_text, some_
 from dynafast.client.calls import CHECK_S
 from dynafast.errors import NotReachedError, RequestError, WriteUncertainError
 from dynafast.limits import WEIGHT_MAX
-from dynafast.protocol import GONE, Next, Status, meaning
+from dynafast.protocol import GONE, Next, Status, all_nodes, meaning
 from dynafast.wording import size_text, streaming_text
 
 NOT_CLEAN = 1  # the exit status of `check` if all nodes answer but something is amiss
@@ -220,7 +220,7 @@ def _request(change: Callable[[str], dict[str, Any]], client: Client, name: str,
     An uncertain change of a single node is not retried here: once that node is gone, its name may mean its host.
     """
     deadline = time.monotonic() + timeout
-    is_node = any(node["name"] == name for node in client.ring()["nodes"])
+    is_node = any(node["name"] == name for node in all_nodes(client.ring()))
     pauses = list(RETRY_PAUSES_S)
     uncertain = None
     while True:

@@ -18,10 +18,10 @@ from dynafast.cli.addresses import Function as Function
 from dynafast.cli.output import JSON
 from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
-from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
+from dynafast.limits import SEATS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
-QUORUM = click.IntRange(1, REPLICAS_MAX_COUNT)
+QUORUM = click.IntRange(1, SEATS_MAX_COUNT)
 # These commands change neither a cluster nor a file.
 READ_ONLY = frozenset({"check", "count", "get", "items", "plan", "ring", "scan", "status", "top", "usage", "watch"})
 

@@ -42,6 +42,7 @@ class Cluster:
         keys: whether the nodes use TLS, so that all connections are encrypted and clients need a token.
         network_faults: whether `split` and `delay` work. The nodes then reach each other through a relay process, which
             needs no root, but slows them down.
+        regions: the names of two or three regions, which the nodes join in turns. N, R and W then apply to each.
 
     Attributes:
         nodes: the present nodes, a list of `Node`.
@@ -65,6 +66,7 @@ class Cluster:
         folder: Path | None = None,
         keys: bool = False,
         network_faults: bool = False,
+        regions: Sequence[str] = (),
     ) -> None:
         self.nodes: list[Node] = []
         self.start_timeout_s = start_timeout_s
@@ -77,6 +79,9 @@ class Cluster:
         for name, value in (("--r", r), ("--w", w)):
             if value is not None:
                 self._creation += [name, str(value)]
+        self._regions = regions.split(",") if isinstance(regions, str) else list(regions)
+        self._creation += ["--regions", ",".join(self._regions)] if regions else []
+        self._zones: dict[str, str] = {}  # of the nodes, by name; only with regions
         self._kept = folder
         self._folder: Path | None = None
         self._keys = keys
@@ -111,6 +116,12 @@ class Cluster:
         """The addresses of all nodes that have been ready once, whether they run now or not."""
         return [node.address for node in self.nodes if node.address]
 
+    def region(self, name: str) -> list[Node]:
+        """Return the nodes of a region, as `client`, `split` and `delay` take them."""
+        if name not in self._regions:
+            raise ClusterError(f"the cluster has no region {name!r}: create it with regions=[...]")
+        return [node for node in self.nodes if self._zones[node.name].startswith(name)]
+
     def client(
         self,
         *,
@@ -125,7 +136,8 @@ class Cluster:
         If the nodes use TLS, the client has *token*; None: one with all rights. *defaults* are its quorums.
 
         With *side*, a node or a list of nodes, the client runs beside the first of them: each `split` and `delay`
-        applies to it as to that node. Otherwise it reaches every node directly.
+        applies to it as to that node. Otherwise it reaches every node directly. With regions, the client belongs to
+        the region of *side*, or else to the first.
         """
         return self._client_on(side, Client, timeout=timeout, resolver=resolver, token=token, **defaults)
 
@@ -142,6 +154,9 @@ class Cluster:
         return self._client_on(side, dynafast.AsyncClient, timeout=timeout, resolver=resolver, token=token, **defaults)
 
     def _client_on(self, side: Group | None, kind: type[_Client], **options: Any) -> _Client:
+        if self._regions and (side is None or not self._has_network):
+            local = self.region(self._regions[0]) if side is None else as_nodes(side, self.nodes)
+            return self._new_client(kind, [node.address for node in local if node.address], **options)
         if side is None:
             return self._new_client(kind, self.addresses, **options)
         network, nodes = self._relayed(), as_nodes(side, self.nodes)
@@ -333,20 +348,19 @@ class Cluster:
     def _differs(self, client: Client, running: list[Node]) -> str | None:
         """Return in what the nodes' views of the cluster still differ; None if they agree."""
         names = {node.name for node in running}
-        owners = None
+        first: dict[object, tuple[Node, list[str | None]]] = {}  # of each region: a node, and the owners that it sees
         for node in running:
             try:
-                members = client.status(at=node.address)["members"]
+                status = client.status(at=node.address)
                 ring = client.ring(at=node.address)
             except DynafastError as error:
                 return f"{node.name}: {error}"
-            up = {member["name"] for member in members if member["status"] == "up" and member["alive"]}
+            up = {member["name"] for member in status["members"] if member["status"] == "up" and member["alive"]}
             if not names <= up:
                 return f"{node.name} does not see {', '.join(sorted(names - up))} up"
-            if owners is None:
-                owners = _owners(ring)
-            elif owners != _owners(ring):
-                return f"{node.name} and {running[0].name} see different owners"
+            other, owners = first.setdefault(status["cluster"].get("region"), (node, _owners(ring)))
+            if owners != _owners(ring):
+                return f"{node.name} and {other.name} see different owners"
         return None
 
     def _start(self) -> None:
@@ -379,6 +393,8 @@ class Cluster:
             self.nodes.remove(self._dead(replace))
             name, folder = replace, f"{replace}-{self._count}"
             options = [*options, "--replace", replace]
+        if self._regions:
+            options = self._with_zone(name, options)
         if self._keys:
             options = [*options, *self.keys_of(name)]
         seeds = [part for node in self.nodes if node.address for part in ("--join", node.address)]
@@ -388,6 +404,13 @@ class Cluster:
         self.nodes.append(node)
         self._started.append(node)
         return node
+
+    def _with_zone(self, name: str, options: Sequence[str]) -> list[str]:
+        """Return the options of a new node with a zone: its own, that of its predecessor, or the next region."""
+        if "--zone" in options[:-1]:
+            self._zones[name] = options[options.index("--zone") + 1]
+            return list(options)
+        return [*options, "--zone", self._zones.setdefault(name, self._regions[(self._count - 1) % len(self._regions)])]
 
     def _dead(self, name: str) -> Node:
         """Return the node of that name. Raises `ClusterError` if there is none or it runs."""

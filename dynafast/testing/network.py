@@ -86,6 +86,10 @@ class Network:
         ports = {str(parse_address(address).port): place for address, place in places.items()}
         self._ask({"places": ports, "sides": self.sides, "regions": self.regions, "delay_s": self.delay_s})
 
+    def crossed_bytes(self) -> int:
+        """Return how many bytes have passed between the groups of a delay, in both directions."""
+        return self._ask({"count": True})
+
     def _ask(self, command: dict[str, object]) -> int:
         with self._lock:
             print(json.dumps(command), file=self.process.stdin, flush=True)

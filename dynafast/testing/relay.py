@@ -30,6 +30,7 @@ class Relay:
         self._sides: dict[str, int] = {}  # by place; the places that are missing form one more side
         self._regions: dict[str, int] = {}  # likewise
         self._delay_s = 0.0
+        self._crossed_bytes = 0  # between regions
         self._changed = asyncio.Event()
         self._servers: list[asyncio.Server] = []
 
@@ -43,6 +44,8 @@ class Relay:
         if "route" in command:
             place, host, port = command["route"]
             return await self._listen(partial(self._connect, place, host, port, b""))
+        if "count" in command:
+            return self._crossed_bytes
         self._places, self._sides = command["places"], command["sides"]
         self._regions, self._delay_s = command["regions"], command["delay_s"]
         self._changed.set()
@@ -82,6 +85,7 @@ class Relay:
             with suppress(OSError):
                 while data := await reader.read(CHUNK_SIZE):
                     await self._passable(place, port)
+                    self._crossed_bytes += len(data) * self._differ(self._regions, place, port)
                     await chunks.put((clock() + self._delay_between(place, port), data))
             await self._passable(place, port)
             await chunks.put((clock() + self._delay_between(place, port), b""))

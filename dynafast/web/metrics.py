@@ -221,6 +221,17 @@ def _health(state: State) -> Iterator[Metric]:
     for member in state.members:
         slow.add_metric([member["name"]], float(member["name"] in named))
     yield slow
+    lag = GaugeMetricFamily(
+        "dynafast_region_lag_seconds", "For how long the region may have missed writes of others.", labels=["region"]
+    )
+    ready = GaugeMetricFamily(
+        "dynafast_region_ready", "Whether the region has hosts for its quorums.", labels=["region"]
+    )
+    for row in state.regions():
+        if row["lag_seconds"] is not None:  # an empty region is no outage
+            lag.add_metric([row["name"]], row["lag_seconds"])
+            ready.add_metric([row["name"]], float(row["ready"]))
+    yield from (lag, ready)
 
 
 def _hints(state: State) -> Iterator[Metric]:

@@ -24,7 +24,13 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
     That command runs as printed once its ``<PLACEHOLDERS>`` are filled in. *access* is that field of STATUS.
     """
     is_one_host = len({member["host"] for member in members if not member["alive"]}) == 1
-    for subject, name, dead, options in _outages(members):
+    silent = {member.get("region") for member in members} - {one.get("region") for one in members if one["alive"]}
+    for region in sorted(filter(None, silent)):
+        yield (
+            f"region {region} is not responding. It may only be cut off, and still take writes. Once it is certainly "
+            "lost, remove each of its hosts: dynafast remove <HOST> --accept-loss"
+        )
+    for subject, name, dead, options in _outages([one for one in members if (one.get("region") or "") not in silent]):
         seed = _seed(members, dead[0]["host"])
         warning = f"{subject} is not responding"
         if all(node["status"] == Status.JOINING for node in dead):

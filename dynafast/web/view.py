@@ -6,6 +6,7 @@ All who look at the same time share one collection, so that ten browsers cost a 
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Any, Self
 
 import anyio
@@ -16,7 +17,7 @@ from dynafast.errors import DynafastError
 from dynafast.hosts import by_host
 from dynafast.protocol import NO_NODE
 from dynafast.web.sentences import sentences
-from dynafast.wording import availability_lines
+from dynafast.wording import availability_lines, region_text
 
 FRESH_S = 0.5  # a collection is shown again for so long
 RESPONSE_S = 1.5  # a node that has not responded by then is shown as silent
@@ -67,13 +68,27 @@ class State:
     def available(self) -> dict[str, dict[str, int]]:
         """Return ``available_partitions`` of STATUS for the whole cluster; empty if all nodes run an earlier release.
 
-        Each count is that of the node that can serve most, since clients leave a node that is cut off.
+        Each count is that of the node that can serve most, since clients leave a node that is cut off. But they stay in
+        their region, so only that counts.
         """
         best: dict[str, dict[str, int]] = {}
-        for told in self.told.values():
+        for told in [self.told[member["name"]] for member in self._responding()]:
             for kind, counts in told.get("available_partitions", {}).items():
                 best[kind] = {name: max(count, best.get(kind, counts)[name]) for name, count in counts.items()}
         return best
+
+    def regions(self) -> list[dict[str, Any]]:
+        """Return ``regions`` of STATUS. Each row is that of the node that reaches most of the region."""
+        rows = zip(*[told["regions"] for told in self.told.values() if "regions" in told], strict=True)
+        return [max(of_region, key=itemgetter("reached")) for of_region in rows]
+
+    def _responding(self) -> list[dict[str, Any]]:
+        """Return the members in the client's region that have responded."""
+        return [
+            member
+            for member in self.members
+            if member["name"] in self.told and member.get("region") == self.cluster.get("region")
+        ]
 
     def is_ready(self) -> bool:
         """Whether a load balancer should send requests: the cluster can serve at least some of them."""
@@ -81,7 +96,7 @@ class State:
 
     def problem(self) -> str | None:
         """Say why the cluster cannot serve every read and write with its quorums; None: it can."""
-        hosts = {member["host"] for member in self.members if member["name"] in self.told}
+        hosts = {member["host"] for member in self._responding()}
         need = min(max(self.cluster["r"], self.cluster["w"]), self.cluster["quorum_hosts"])
         if len(hosts) < need:
             return f"a quorum needs {need} hosts, but only {len(hosts)} can be reached"
@@ -104,6 +119,7 @@ class State:
             "cluster": self.cluster,
             "problem": self.problem(),
             "available_partitions": self.available(),
+            "regions": [{**row, "text": region_text(row)} for row in self.regions()],
             "nodes": nodes,
             "hosts": [
                 {"host": host, "nodes": [node["name"] for node in on_host]} for host, on_host in by_host(nodes).items()

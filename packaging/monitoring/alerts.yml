@@ -95,6 +95,20 @@ groups:
         annotations:
           summary: "The standby is {{ $value | humanizeDuration }} behind its source."
           description: A failover would lose the writes of that time. Check that `dynafast mirror` runs, and read its output.
+      - alert: DynafastRegionLags
+        expr: dynafast_region_lag_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Region {{ $labels.region }} may lack the last {{ $value | humanizeDuration }} of the other regions' writes."
+          description: Losing another region would lose those writes. Check the links between the regions, and `dynafast status`.
+      - alert: DynafastRegionNotReady
+        expr: dynafast_region_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Region {{ $labels.region }} is down or cut off."
+          description: Run `dynafast status` in that region. Remove its hosts only once it is certainly lost.
       - alert: DynafastOverloaded
         expr: rate(dynafast_request_errors_total{code="overloaded"}[2m]) > 1
         for: 5m

@@ -35,6 +35,7 @@ def _seconds(_ctx: click.Context, _param: click.Parameter, value: str | None) ->
 @directory_argument
 @prefix_option
 @click.option("--full", is_flag=True, help="Save everything, even if an increment is possible.")
+@click.option("--local", is_flag=True, help="Save only the ordinary keys, and ask no other region.")
 @click.option("--every", metavar="DURATION", callback=_seconds, help="Repeat at this interval, such as 10m or 1h.")
 @click.option("--keep", metavar="N", type=click.IntRange(1), help="Afterwards, delete all but the newest N backups.")
 @click.option("--list", "listing", is_flag=True, help="Only list the backups.")
@@ -48,6 +49,7 @@ def backup(
     path: str,
     prefix: str,
     full: bool,
+    local: bool,
     every: int | None,
     keep: int | None,
     listing: bool,
@@ -70,6 +72,7 @@ def backup(
     backups = backups_in(path)
     only = [name for name, given in (("--list", listing), ("--verify", verify), ("--prune", pruning)) if given]
     others = {"--prefix": prefix, "--full": full, "--every": every, "--rate": rate, "--keep": keep and not pruning}
+    others["--local"] = local
     if only and (clashing := only[1:] + [name for name, given in others.items() if given]):
         raise click.UsageError(f"{only[0]} cannot be combined with {clashing[0]}")
     if listing or verify:
@@ -86,7 +89,16 @@ def backup(
             def back_up() -> None:
                 covered = covered_prefix(client, os.fsencode(prefix))
                 with reporting() as report:
-                    job = save(backups, covered, full=full, timeout_s=timeout, rate=rate, progress=report, warn=warn)
+                    job = save(
+                        backups,
+                        covered,
+                        full=full,
+                        local=local,
+                        timeout_s=timeout,
+                        rate=rate,
+                        progress=report,
+                        warn=warn,
+                    )
                     saved = run(job, source=client)
                 _print_saved(saved, as_json=as_json)
                 if keep is not None and (pruned := _prune(backups, keep, lazy=every is not None, postponed=warn)):
@@ -161,6 +173,8 @@ def _row(entry: SeriesEntry, sound: str) -> list[object]:
     state += "" if summary.lag_ms is None else f", standby lag {summary.lag_ms / 1000:,.0f} s"
     if summary.pending_hints:
         state += ", may lack hinted writes"
+    if summary.region is not None:
+        state += f", ordinary keys of {summary.region}"
     return [entry.number, _kind(summary), time, summary.keys, summary.deletions, size_text(entry.size), state]
 
 
@@ -180,6 +194,7 @@ def _fields(summary: Summary) -> dict[str, object]:
         "lag_seconds": None if summary.lag_ms is None else summary.lag_ms / 1000,
         "pending_hints": summary.pending_hints,
         "cluster": summary.cluster,
+        **({} if summary.region is None else {"region": summary.region}),
         "keys": summary.keys,
         "deletions": summary.deletions,
     }

@@ -120,13 +120,14 @@ function extend(trend, perSecond, buckets) {
 
 const latest = (trend) => [trend.rates, trend.p50s, trend.p99s, trend.p999s].map((row) => row.at(-1) ?? null);
 
-function showOverview({ available_partitions: available, cluster }) {
+function showOverview({ available_partitions: available, cluster, regions }) {
   const share = (count) => {
     if (count === undefined) return make("td", {}, "–"); // nodes of earlier releases do not tell
     return make("td", { class: count < cluster.partitions ? "bad" : "good" }, `${Math.floor((100 * count) / cluster.partitions)}%`);
   };
   fill($("available").tBodies[0], ...["ordinary", "atomic"].map((kind) =>
     make("tr", {}, make("th", { scope: "row" }, kind), share(available[kind]?.read), share(available[kind]?.write))));
+  fill($("regions"), ...regions.map((region) => make("p", { class: region.hosts && !region.ready ? "bad" : "hint" }, `${region.text}.`)));
   const [requests, ...latencies] = latest(overall);
   const peak = (row, format) => make("p", { class: "hint" }, `Last ${elapsed(span(overall.times))}, peak ${format(Math.max(0, ...row) || null)}`);
   fill($("rate"), make("b", {}, rate(requests)), chart(overall.times, [overall.rates], "Requests per second"), peak(overall.rates, rate));
