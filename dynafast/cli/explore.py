@@ -30,13 +30,14 @@ def explore_seeds(
     jobs: int,
     as_json: bool,
     rules: Path | None = None,
+    regions: int = 0,
 ) -> bool:
     """Explore the schedules from *seed* on. Return whether all have passed."""
     if count is None and minutes is None:
         count = DEFAULT_COUNT
     if count is not None and count <= BATCH_COUNT:
         jobs = 1
-    run = partial(explore, faults=named_faults(faults), bugs=bugs)
+    run = partial(explore, faults=named_faults(faults), bugs=bugs, regions=regions)
     total, printed_s = Tally(), time.monotonic()
     for tally in in_parallel(run, batches(seed, count, minutes), jobs):
         total.add(tally)

@@ -18,6 +18,7 @@ from dynafast.cli.main import Exit
 from dynafast.cli.options import json_option
 from dynafast.cli.output import print_json
 from dynafast.errors import ConfigError
+from dynafast.limits import REGIONS_MAX_COUNT
 from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_workloads, named_faults
@@ -33,7 +34,7 @@ SEED_MAX = 2**32
 AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
 RULE_ALIASES = {"repeat-put": "unmarked-repeat"}
 REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "plants", "as_json"}
-EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules"}
+EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules", "regions"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 
 
@@ -52,6 +53,11 @@ class _ScenarioName(click.Choice[str]):
 @click.command()
 @click.option("--seed", type=click.IntRange(0), help="Seed for all random choices. Default: a random one.")
 @click.option("--nodes", type=click.IntRange(1, 50), default=5, show_default=True, help="Number of nodes at the start.")
+@click.option(
+    "--regions",
+    type=click.IntRange(2, REGIONS_MAX_COUNT),
+    help="Give the cluster so many regions. By default it then has three nodes in each, and one more.",
+)
 @click.option("--ops", type=click.IntRange(1), default=2000, show_default=True, help="Number of client requests.")
 @click.option(
     "--faults", default="all", show_default=True, help="all, none, or a comma-separated list of faults and groups."
@@ -105,6 +111,7 @@ def sim(
     *,
     seed: int | None,
     nodes: int,
+    regions: int | None,
     ops: int,
     faults: str,
     broken_rules: tuple[str, ...],
@@ -147,7 +154,11 @@ def sim(
         if name not in bugs():
             raise ConfigError(f"--break must be one of {', '.join(bugs())}, got {name!r}")
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
-    jobs = jobs or os.cpu_count() or 1
+    jobs, regions = jobs or os.cpu_count() or 1, regions or 0
+    if regions and ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT:
+        nodes = 3 * regions + 1
+    if nodes < regions:
+        raise click.UsageError(f"--regions {regions} needs at least as many --nodes")
     if check_rules is not None:
         _allow_only(ctx, {"check_rules"}, "--check-rules")
         ctx.exit(_check_rules(check_rules))
@@ -159,7 +170,15 @@ def sim(
     if explore:
         _allow_only(ctx, EXPLORE_OPTIONS, "--explore")
         passed = explore_seeds(
-            seed, count=count, minutes=minutes, faults=faults, bugs=broken, jobs=jobs, as_json=as_json, rules=rules
+            seed,
+            count=count,
+            minutes=minutes,
+            faults=faults,
+            bugs=broken,
+            jobs=jobs,
+            as_json=as_json,
+            rules=rules,
+            regions=regions,
         )
         ctx.exit(Exit.DONE if passed else FAILED)
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
@@ -171,7 +190,16 @@ def sim(
         ctx.exit(_play(chosen, broken, html))
     if scenario is not None:
         ctx.exit(_play([scenario], broken, html))
-    run = partial(_run, workloads, combine=combine, nodes=nodes, ops=ops, faults=named_faults(faults), bugs=broken)
+    run = partial(
+        _run,
+        workloads,
+        combine=combine,
+        nodes=nodes,
+        regions=regions,
+        ops=ops,
+        faults=named_faults(faults),
+        bugs=broken,
+    )
     if count is not None or minutes is not None:
         seeds = _fresh(minutes) if minutes is not None else iter(range(seed, seed + (count or 1)))
         ctx.exit(_many(run, seeds, faults, broken, failures, rules=rules, jobs=jobs))
@@ -195,8 +223,8 @@ def _allow_only(ctx: click.Context, names: Collection[str], mode: str) -> None:
 
 
 def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any) -> Result:
-    """Run one seed. It draws its workloads, unless flags have named them or the faults."""
-    if combine or (not workloads and options["faults"] is None):
+    """Run one seed. It draws its workloads, unless flags have named them, the faults or regions."""
+    if combine or (not workloads and options["faults"] is None and not options["regions"]):
         workloads = {*workloads, *draw_workloads(seed, always=combine)}
     return simulate(seed, workloads=workloads, **options)
 

@@ -16,9 +16,10 @@ from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast.core.feed.log import FeedLimits
 from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
-from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
+from dynafast.limits import REPLICAS_MAX_COUNT, SEATS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.sync_interval import INTERVAL_BYTES
 from dynafast.sim.faults import clock_faults, domains, failures, files, operators, restarts, sickness
+from dynafast.sim.faults import regions as region_faults
 from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, GROUPS, Frequency
 from dynafast.sim.machines.world import World
 from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
@@ -28,6 +29,10 @@ from dynafast.storage.interface import NEW_FORMAT
 
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
+REGION_DISTANCES_MS = (2, 15, 40, 100)  # the same, if each region has quorums of its own
+LOST_REGION_ONE_IN = 3
+# The first two shape the cluster in their own way. The probes of the others assume that all hosts share one quorum.
+WITHOUT_REGIONS = frozenset({"lose_host", "lose_zone", "sick", "overload"})
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
 EARLIER_FORMATS = (2, 2, 3, 4, 4)
 GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
@@ -43,7 +48,7 @@ FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(
 FULL_COPY_TRIPS = 250  # between regions, which a mirror may need for a full copy and its sweep
 IDLE_LOG_RATE = 1000  # bytes per second, enough for the checkpoints of publishers after the clients have stopped
 # Importing these modules registers their faults.
-SOURCES = (failures, operators, clock_faults, sickness, domains, files, restarts)
+SOURCES = (failures, operators, clock_faults, sickness, domains, files, restarts, region_faults)
 
 
 def named_faults(text: str) -> frozenset[str] | None:
@@ -100,7 +105,13 @@ def draw_workloads(seed: int, *, always: bool) -> tuple[str, ...]:
 
 
 def draw(
-    world: World, *, nodes: int, ops: int, faults: Iterable[str] | None, workloads: Collection[str] = ()
+    world: World,
+    *,
+    nodes: int,
+    ops: int,
+    faults: Iterable[str] | None,
+    workloads: Collection[str] = (),
+    regions: int = 0,
 ) -> Options:
     """Draw the options of a run. *faults*: the names of those that may strike; None: the seed draws them."""
     rng, swarm = world.random("options"), world.random("swarm")
@@ -110,6 +121,8 @@ def draw(
         profile: Profile | None = _for_gateways(nodes, faults, is_alone=len(workloads) == 1)
     else:
         profile = _draw_profile(world, workloads) if faults is None and nodes > 2 else None
+    if regions and profile is not None and not WITHOUT_REGIONS.isdisjoint(profile.faults):
+        profile = None
     replicas = min(nodes, rng.choices([1, 2, 3], [1, 2, 12])[0])
     majority = replicas // 2 + 1
     quorums = [(majority, majority), (majority, majority), (1, replicas), (replicas, 1), (1, 1)]
@@ -182,10 +195,24 @@ def draw(
         options.format = _draw_format(world.random("format"), options)
         if not world.random("gc wait").randrange(GC_WAITS_ONE_IN):
             options.gc_wait_ms = TIMEOUT_MAX_MS
+    if regions:
+        _add_regions(world.random("local quorums"), options, regions, draws_faults=faults is None)
     may_count = options.weights and not workloads and WITHOUT_COUNTERS.isdisjoint(options.weights)
     if may_count and not world.random("counters").randrange(COUNTERS_ONE_IN):
         options.counter_users = COUNTER_USERS
     return options
+
+
+def _add_regions(rng: Random, options: Options, count: int, *, draws_faults: bool) -> None:
+    """Give the cluster of a run so many regions."""
+    options.regions, options.format, options.distance_ms = count, NEW_FORMAT, rng.choice(REGION_DISTANCES_MS)
+    options.replicas = min(options.replicas, SEATS_MAX_COUNT // count)
+    options.r, options.w = min(options.r, options.replicas), min(options.w, options.replicas)
+    if draws_faults:
+        options.weights["cut_region"] = rng.choice([2, 5])
+        is_budgeted = not (options.visitors or options.redis_users or options.hot_users or options.workloads)
+        if is_budgeted and not rng.randrange(LOST_REGION_ONE_IN):
+            options.weights["lose_region"] = 5
 
 
 def _draw_format(rng: Random, options: Options) -> int:

@@ -70,6 +70,7 @@ class Options:
     workers: int = 1  # nodes that share a host
     zones: int = 1  # over which the hosts are spread in turn; with one, each region is a zone
     distance_ms: int = 0  # about how long bytes take between two of three regions; 0: there is one region
+    regions: int = 0  # with N, R and W of their own, which the machines join in turns; 0: the cluster has none
     format: int = NEW_FORMAT  # with which the cluster is created; a seeded run then switches to the current one
     gc_wait_ms: int = 0  # how old a tombstone must be for GC; servers wait for `TIMEOUT_MAX_MS`
     workloads: tuple[str, ...] = ()  # that run beside the clients

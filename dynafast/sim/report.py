@@ -12,6 +12,7 @@ def replay(result: Result, *, faults: str, bugs: frozenset[str] = frozenset()) -
     """Return the command that repeats a run."""
     broken = "".join(f" --break {name}" for name in sorted(bugs))
     flags = "".join(f" --{name}" for name in result.options.workloads)
+    flags += f" --regions {result.options.regions}" if result.options.regions else ""
     return (
         f"dynafast sim{flags} --seed {result.seed} --nodes {result.options.nodes} --ops {result.options.ops}"
         f" --faults {faults}{broken}"

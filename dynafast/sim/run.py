@@ -247,7 +247,7 @@ class Simulation(SimulatedCluster):
         """Read every record that was corrupted: a node cannot know of the corruption before it reads the record."""
         for key in sorted(self.corrupt_keys):
             for host in self.hosts:
-                OperatorRequest(self, host, Op.GET, [key, {"r": self.options.replicas}])
+                OperatorRequest(self, host, Op.GET, [key, {"r": self.facts.replicas}])
                 self.read_from_disk(host, key)
 
     def read_from_disk(self, host: Host, key: bytes) -> None:
@@ -344,6 +344,7 @@ def simulate(
     seed: int,
     *,
     nodes: int = 5,
+    regions: int = 0,
     ops: int = 2000,
     faults: frozenset[str] | None = None,
     workloads: Collection[str] = (),
@@ -356,6 +357,7 @@ def simulate(
     Args:
         seed: decides everything that the other arguments leave open.
         nodes: the number of nodes at the start.
+        regions: how many regions the cluster has; 0: none.
         ops: the number of operations after which clients stop.
         faults: the names of the faults that may strike; None: the seed draws them.
         workloads: the names of those that run beside the clients.
@@ -365,7 +367,7 @@ def simulate(
     """
     sink = recorder or file
     world = World(seed, write=None if sink is None else sink.write)
-    options = draw(world, nodes=nodes, ops=ops, faults=faults, workloads=workloads)
+    options = draw(world, nodes=nodes, regions=regions, ops=ops, faults=faults, workloads=workloads)
     for line in options.lines():
         world.trace(f"option {line}")
     sim = Simulation(options, world)

@@ -1,6 +1,6 @@
 """Checks the availability that the guarantees promise, whatever change of the members is in progress.
 
-A put needs any W reachable hosts. A get needs R hosts, and may fail if only fallbacks respond. Most failures of
+A put needs any W reachable hosts of its region. A get needs R, and may fail if only fallbacks respond. Most failures of
 clients prove nothing about that, since the faults change while a request is in flight. So this check looks for
 *islands*: healthy nodes that reach each other and no other member, and agree on all member entries. It sends each
 island a put and a get for every partition, and judges the responses that come while the island is still the same.
@@ -93,15 +93,18 @@ class AvailabilityWatch:
         sim, cluster = self._sim, island.processes[0].node.cluster
         ids = {process.id for process in island.processes}
         members = cluster.members()
-        # A host counts as reachable if all of its workers are.
-        hosts = len({entry.host for entry in members} - {entry.host for entry in members if entry.id not in ids})
         for (partition, key), process in zip(self._new_keys(), cycle(island.processes)):
+            local = process.node.cluster.local_members()
+            # A host counts as reachable if all of its workers are.
+            hosts = len({entry.host for entry in local} - {entry.host for entry in local if entry.id not in ids})
+            if _is_being_filled(process, partition):
+                continue
             if len(ids) == len(members) and len(cluster.seats.lost.get(partition, ())) < _unowned(process, partition):
                 continue  # a seat is moving between healthy nodes, and clients retry until it has arrived
             requests: list[tuple[Op, list[Any]]] = []
             if hosts >= sim.options.w:
                 requests.append((Op.PUT, [key, b"", None, key.rjust(16)[-16:]]))
-            if hosts >= sim.options.r and ids.intersection(cluster.seats.holders(partition)):
+            if hosts >= sim.options.r and ids.intersection(_local_holders(process, partition)):
                 requests.append((Op.GET, [key]))
             for op, fields in requests:
                 what = f"{op.name} of partition {partition} at {process.place}, which reaches {hosts} hosts"
@@ -150,6 +153,18 @@ def _entries(host: Host) -> tuple[object, ...]:
 def _unowned(process: Process, partition: int) -> int:
     cluster = process.node.cluster
     return cluster.facts.replicas - len(cluster.seats.owners[partition])
+
+
+def _local_holders(process: Process, partition: int) -> list[bytes]:
+    return [peer.id for peer in process.node.cluster.local_view.holders[partition]]
+
+
+def _is_being_filled(process: Process, partition: int) -> bool:
+    """Whether a node's region lacks some of its seats, because it was empty or lost."""
+    cluster = process.node.cluster
+    owners = cluster.seat_groups(partition)[cluster.region].owners
+    is_kept = any(cluster.peers[id].remote for id in owners)
+    return bool(cluster.facts.regions) and (is_kept or not owners)
 
 
 def _is_healthy(host: Host) -> bool:

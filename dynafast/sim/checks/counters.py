@@ -42,10 +42,13 @@ class CounterCall:
 
 
 class CounterHistory:
-    """The calls on one counter. *keeps_quorums*: no fault of the run takes an acknowledged write from a replica."""
+    """The calls on one counter. *keeps_quorums*: no fault of the run takes an acknowledged write from a replica.
 
-    def __init__(self, sim: SimulatedCluster, series: Series, *, keeps_quorums: bool = True) -> None:
-        self._sim, self.series = sim, series
+    Only the calls in one *region* can be strict, and only that one resets the counter.
+    """
+
+    def __init__(self, sim: SimulatedCluster, series: Series, *, keeps_quorums: bool = True, region: int = 0) -> None:
+        self._sim, self.series, self.region = sim, series, region
         self._overlaps = keeps_quorums and sim.options.r + sim.options.w > sim.options.replicas
         self.increments: list[CounterCall] = []
         self.resets: list[CounterCall] = []
@@ -64,17 +67,19 @@ class CounterHistory:
         """Note that a call has raised an error."""
         call.outcome, call.ended_ns = "uncertain" if is_uncertain else "refused", self._sim.world.now
 
-    def acknowledge(self, call: CounterCall, written: PutResult, window: CounterWindow | None = None) -> None:
+    def acknowledge(
+        self, call: CounterCall, written: PutResult, window: CounterWindow | None = None, *, region: int = 0
+    ) -> None:
         """Note a success. A summary may hide it for a while if the node's time lagged by more than the margin."""
         sim, receipt = self._sim, written.receipt
         call.outcome, call.ended_ns, call.window = "acknowledged", sim.world.now, window.start if window else None
         is_timely = to_ms(sim.clocks.latest_time() - written._told()) < self.series.tuning.margin_ms
         is_quorum = excuses.is_strict(sim, Op.PUT, [*receipt[:5], 0]) and not receipt.degraded
-        call.is_strict = is_timely and is_quorum
+        call.is_strict = is_timely and is_quorum and region == self.region
 
-    def check(self, view: View, began_ns: int, *, is_final: bool = False) -> None:
+    def check(self, view: View, began_ns: int, *, is_final: bool = False, region: int = 0) -> None:
         """Check the value of a read. One that *is_final* comes after the cluster has converged."""
-        is_fresh = self._overlaps and not view.is_sloppy
+        is_fresh = self._overlaps and not view.is_sloppy and (is_final or region == self.region)
         is_kept = to_ms(self._sim.clocks.latest_time()) < view.window.expiry - GRACE_MS // 4
         rest = view.value()
         for number, increment in enumerate(self.increments):

@@ -468,7 +468,7 @@ def for_late_refusals(sim: SimulatedCluster, host: Host, count: int) -> Excuse |
     Only writes that it can have refused count: it is their replica or was sent them, and their first attempt has not
     succeeded. Each may be refused once for each write of its key that has overtaken it.
     """
-    allowed, own = 0, bytes(host.node.cluster.view.own)
+    allowed, own = 0, host.node.cluster.view.own
     for history in sim.histories:
         is_replica = own[sim.partition(history.key)]
         for write in history.writes:

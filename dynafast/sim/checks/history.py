@@ -113,10 +113,18 @@ NOTHING = Shown(None, {}, 0, ())
 
 
 class KeyHistory:
-    """Everything that clients asked and were told about one key."""
+    """Everything that clients asked and were told about one key.
 
-    def __init__(self, key: bytes, kind: Kind, cluster: bytes, *, ordered: bool, clocks: ClockWatch) -> None:
+    In a cluster with regions, only the responses in the key's *region* can be strict. Those in other regions get the
+    guarantees of a partition. Each region has its share of the keys.
+    """
+
+    def __init__(
+        self, key: bytes, kind: Kind, cluster: bytes, *, ordered: bool, clocks: ClockWatch, region: int = 0
+    ) -> None:
         self.key = key
+        self.region = region
+        self.remote = 0  # the set of writes that were made in other regions
         self.kind = kind
         self.clocks = clocks
         self.ordered = ordered  # whether any two write quorums meet, so that overwrites have an order
@@ -165,11 +173,21 @@ class KeyHistory:
     # ---- writes
 
     def begin_write(
-        self, id: bytes, value: bytes | None, basis: Shown, *, overwrite: bool, client: str, ttl_ns: int = 0
+        self,
+        id: bytes,
+        value: bytes | None,
+        basis: Shown,
+        *,
+        overwrite: bool,
+        client: str,
+        ttl_ns: int = 0,
+        region: int = 0,
     ) -> Write:
         """Note that a client is about to send a write."""
         write = Write(len(self.writes), id, value, basis.covers, basis.seen, self.now, overwrite, ttl_ns=ttl_ns)
         write.follows = self.strict if self.ordered else 0
+        if region != self.region:
+            self.remote |= write.bit
         if ttl_ns:
             write.offset_ns = self.clocks.lowest(self.now)
         self.writes.append(write)
@@ -218,7 +236,7 @@ class KeyHistory:
                 continue
             write.ends.add(end)
             if not write.acked_ns:
-                write.met |= overwrites
+                write.met |= overwrites & ~self.remote
             if write.overwrite and keeps_ranks and not write.before_format_5:
                 overwrites |= write.bit
             copy = (actor, counter), host if actor == name_of(id) else ""

@@ -3,6 +3,7 @@
 Each check raises `ViolationError` with the name of the invariant. docs/internals/simulation.md lists all invariants.
 """
 
+from collections import Counter
 from dataclasses import replace
 from functools import reduce
 from typing import Any
@@ -46,9 +47,9 @@ def check_options(
             and (options.get("sloppy", True) or not fallbacks)
         )
 
-    if is_met(sim.options.replicas):
+    if is_met(sim.facts.replicas):
         return
-    fitting = filter(is_met, range(1, sim.options.replicas))
+    fitting = filter(is_met, range(1, sim.facts.replicas))
     if not any(excuses.granted(excuses.for_lower_quorum(sim, history.key, hosts, since_ns)) for hosts in fitting):
         raise ViolationError("quorum-met", f"{op.name} with {options} was answered with {receipt}", history)
 
@@ -70,6 +71,8 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
     copies = [(host.name, *copy) for host in sim.every_host for copy in host.disk.copies(key)]
     disks = [(name, sure) for name, data, sure in copies if _covers(data, write.dots)]
     present, durable = {name for name, _ in disks}, {name for name, sure in disks if sure}
+    if needed > sim.options.replicas:
+        _check_second_region(sim, history, write, present)
     if len(present) >= replicas and len(durable) >= synced:
         return
     lost, lost_synced = (excuses.for_lost_copies(history, write, synced=is_synced) for is_synced in (False, True))
@@ -83,13 +86,21 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
         raise ViolationError("receipts-true", f"w{write.index} was acknowledged with {receipt}; {found}", history)
 
 
+def _check_second_region(sim: SimulatedCluster, history: KeyHistory, write: Write, present: set[str]) -> None:
+    """Check that a write with a quorum above N has reached two regions."""
+    had = {name for name, had in history.reached.items() if any(had.get(actor, 0) >= n for actor, n in write.dots)}
+    is_over = excuses.for_collected_copies(history, write) is not None
+    if len({host.region for host in sim.every_host if host.name in present | had}) < 2 and not is_over:
+        raise ViolationError("quorum-met", f"w{write.index} has w={write.quorum}, but is in one region", history)
+
+
 def check_views(sim: SimulatedCluster) -> None:
-    """Check that all nodes see the same members and seats, and that N distinct hosts serve every partition."""
+    """Check that all nodes see the same members and seats, and that N hosts of each region serve every partition."""
     views = {}
     for host in sim.running:
         node = host.node
-        hosts = {entry.host for entry in node.cluster.membership.members()}
-        want = min(sim.options.replicas, len(hosts))
+        hosts = {(sim.facts.region_of(entry.zone), entry.host) for entry in node.cluster.membership.members()}
+        want = sum(min(sim.options.replicas, count) for count in Counter(region for region, _ in hosts).values())
         for partition, holders in enumerate(node.cluster.seats.owners):
             ids = [owner.node for _, owner in sorted(holders.items())]
             at = {node.cluster.membership.entries[id].host for id in ids}

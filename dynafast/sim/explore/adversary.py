@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from dynafast._ext.codec import FrameReader
 from dynafast.errors import ConfigError
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import Op
 from dynafast.sim.explore.schedule import BLIND_KINDS, READING_KINDS, REPLICAS, Begin, Setup, Step, kinds_for
 from dynafast.sim.explore.trial import Trial
@@ -28,7 +29,7 @@ CLIENT_PACES = (1, 1000, 9000, 9000)  # most requests reach their node at once
 NEW_PACES = 0.04  # the probability at each step
 STEPS_PER_CALL = 9  # about
 TTL_MS = 300
-PAIRS = {nodes: list(permutations(range(nodes), 2)) for nodes in (REPLICAS, REPLICAS + 1)}
+PAIRS = {nodes: list(permutations(range(nodes), 2)) for nodes in range(REPLICAS, SEATS_MAX_COUNT + 1)}
 PAUSES_MAX = 8  # short waits while messages are in flight; many would make calls time out
 
 _T = TypeVar("_T")
@@ -45,12 +46,14 @@ def named_faults(text: str) -> frozenset[str] | None:
 
 
 class Adversary:
-    """The choices of one seed. *faults*: as `named_faults` returns them."""
+    """The choices of one seed. *faults*: as `named_faults` returns them. *regions*: as in `Setup`."""
 
-    def __init__(self, seed: int, faults: Collection[str] | None = None) -> None:
+    def __init__(self, seed: int, faults: Collection[str] | None = None, regions: int = 0) -> None:
         self._rng = Random(f"explore/{seed}")  # noqa: S311 - must be repeatable, not secret
         random = self._random = self._rng.random
         self.faults = [name for name, share in FAULTS.items() if random() < share] if faults is None else faults
+        if regions:
+            self.faults = [name for name in self.faults if name not in ("fallback", "format4")]
         if "format4" in self.faults:  # the guarantees of that format are too weak for retries and touches
             self.faults = [name for name in self.faults if name in ("format4", "skew")]
         skew_ms = self._pick((4, 40, 200)) if "skew" in self.faults else 0
@@ -58,6 +61,7 @@ class Adversary:
         self.setup = Setup(
             ids=seed,
             fallback="fallback" in self.faults,
+            regions=regions,
             format4="format4" in self.faults and not atomic,
             item=random() < 0.2,
             atomic=atomic,
@@ -65,7 +69,7 @@ class Adversary:
             busy=atomic and random() < (0.9 if "stall" in self.faults else 0.3),
             leader=self._pick((0, 1, 1, 2)) if atomic else 0,
             twins=not atomic and random() < 0.15,
-            skew=tuple(self._rng.choices((0, 0, skew_ms // 2, skew_ms), k=REPLICAS + 1)),
+            skew=tuple(self._rng.choices((0, 0, skew_ms // 2, skew_ms), k=max(REPLICAS + 1, REPLICAS * regions))),
             step_us=self._pick((10, 200, 1000)),
             timeout_s=20 if "gc" in self.faults else 2,
         )
@@ -204,7 +208,7 @@ class Adversary:
         return Begin(
             client,
             kind,
-            via=self._pick(PAIRS[self.setup.nodes]) if random() < self._misrouted_share else (),
+            via=self._draw_via(),
             clock=self._pick(range(self.setup.nodes)),
             r=self._pick((1, 2, 2)),
             ttl_ms=TTL_MS if random() < self._expiring_share else 0,
@@ -212,25 +216,35 @@ class Adversary:
             behind=self._lags and random() < 0.7,
         )
 
+    def _draw_via(self) -> tuple[int, ...]:
+        """Return the nodes that come first in the ring of a client. They also decide its region."""
+        is_misrouted = self._random() < self._misrouted_share
+        if not self.setup.regions:
+            return self._pick(PAIRS[self.setup.nodes]) if is_misrouted else ()
+        home = REPLICAS * self._pick(range(self.setup.regions))
+        return tuple(home + node for node in (self._pick(PAIRS[REPLICAS]) if is_misrouted else (0,)))
+
     def _draw_events(self) -> dict[int, list[str]]:
         """Return the steps that do not depend on the course of the trial, by the number of moves before them."""
         events: dict[int, list[str]] = defaultdict(list)
-        moments, pairs = range(STEPS_PER_CALL * len(self._clients)), PAIRS[self.setup.nodes]
+        moments = range(STEPS_PER_CALL * len(self._clients) * max(1, self.setup.regions))
+        pairs = PAIRS[self.setup.nodes]
+        to_homes = [(node, node - node % REPLICAS) for node in range(self.setup.replicas) if node % REPLICAS]
         if not {"suspect", "fallback", "format4"}.isdisjoint(self.faults):
             # Nodes that suspect the first replica coordinate writes themselves, while it does so too.
-            suspicions = [(node, 0) for node in range(1, REPLICAS) if self._random() < 0.6]
+            suspicions = [pair for pair in to_homes if self._random() < 0.6]
             suspicions += self._rng.choices(pairs, k=self._pick((2, 3, 5) if self.setup.fallback else (0, 1, 2)))
             for one, other in suspicions:
                 since = self._pick((0, self._pick(moments)))
                 events[since].append(f"suspect:{one}{other}")
                 events[since + 2 * self._pick(moments)].append(f"trust:{one}{other}")
         for _ in range(self._pick((0, 1, 2, 4)) if "hedge" in self.faults else 0):
-            events[self._pick(moments)].append("skip:{}{}".format(*self._pick(pairs + [(1, 0), (2, 0)] * 3)))
+            events[self._pick(moments)].append("skip:{}{}".format(*self._pick(pairs + to_homes * 3)))
         for _ in range(self._pick((1, 2, 3)) if "reset" in self.faults else 0):
             events[self._pick(moments)].append("reset:{}{}".format(*self._pick(pairs)))
         for _ in range(self._pick((0, 0, 1, 2))):
             source, target = self._pick(pairs)
-            if target < REPLICAS:
+            if target < self.setup.replicas:
                 events[self._pick(moments)].append(f"repair:{source}{target}")
         for _ in range(2 if self._expiring_share else 0):
             events[self._pick(moments)].append(f"wait:{self._pick((TTL_MS // 2, TTL_MS - 10, TTL_MS + 50))}")

@@ -46,6 +46,7 @@ class LibraryCall:
     def __init__(self, scene: Scene, begin: Begin, client: TrialClient) -> None:
         self.scene, self.begin, self.client = scene, begin, client
         self.is_writing = False
+        self.region = scene.setup.region_of(begin.via)
         self.number = ord(begin.client) - ord("A") + 1
 
     def start(self) -> None:
@@ -145,6 +146,7 @@ class OrdinaryCall(LibraryCall):
             saw=None if context is None else self._shown,
             ttl_ns=options.get("ttl", 0) * MS,
             touch="touch" in options,
+            region=self.region,
         )
         self.scene.history.writes.append(write)
         return write
@@ -162,7 +164,9 @@ class OrdinaryCall(LibraryCall):
                 left_ms = to_ms(version.end) - EPOCH_MS - now_ns // MS if version.end else 0
                 self._shown[write] = round(left_ms / 1000 / DAY_S)
             strict = self.begin.r >= QUORUM and not response.receipt.fallbacks
-            read = Read(f"the get of {self.begin.client}", self._sent_ns, now_ns, self._shown, strict)
+            read = Read(
+                f"the get of {self.begin.client}", self._sent_ns, now_ns, self._shown, strict, region=self.region
+            )
             self.scene.history.reads.append(read)
 
 
@@ -220,6 +224,7 @@ class RedisCall:
         self._scene, self._kind = scene, begin.kind
         cluster, value = scene.cluster, begin.client.encode()
         self.write = TrialWrite(begin.client, cluster.now_ns, overwrite=True, delete=begin.kind == "redis-del")
+        self.write.region = scene.setup.region_of(begin.via)
         scene.writes[value] = self.write
         scene.history.writes.append(self.write)
         words = [b"DEL", scene.key] if self.write.delete else [b"SET", scene.key, value]

@@ -50,16 +50,16 @@ class _TrialCore(Core):
 class TrialClient:
     """A client that makes one call in each trial. Its connections open at once, and last from trial to trial.
 
-    To give it an outdated ring, the shell changes which node is behind each address.
+    To give it an outdated ring, the shell changes which of the *nodes* is behind each address.
 
     Attributes:
         wait: what the call waits for; None: there is no call.
     """
 
-    def __init__(self, cluster: Cluster, name: str) -> None:
-        self._cluster, self._name = cluster, name
-        self._addresses = [machine.address for machine in cluster.machines]
-        self._nodes = {address: node for node, address in enumerate(self._addresses)}
+    def __init__(self, cluster: Cluster, name: str, nodes: range) -> None:
+        self._cluster, self._name, self._known = cluster, name, nodes
+        self._nodes = {cluster.machines[node].address: node for node in nodes}
+        self._addresses = list(self._nodes)
         self._links: dict[int, Link] = {}  # by node, as are the channels
         self._channels: dict[int, Channel] = {}
         self._is_earlier = False
@@ -79,8 +79,8 @@ class TrialClient:
     ) -> None:
         """Begin a call. *script* yields what it waits for, and *ids* seeds its write ids."""
         core, machines = self.core, self._cluster.machines
-        order = [node for node in dict.fromkeys([*begin.via, *range(len(machines))]) if node < len(machines)]
-        if len(self._links) < len(machines):
+        order = [node for node in dict.fromkeys([*begin.via, *self._known]) if node in self._known]
+        if len(self._links) < len(order):
             for address in self._addresses:
                 core.link(address)
             self._perform_effects()

@@ -24,7 +24,7 @@ from dynafast.core.requests.home_handover import Tenure
 from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.explore.schedule import Setup
+from dynafast.sim.explore.schedule import REPLICAS, Setup
 from dynafast.sim.explore.wires import Channel, Receiver, Wire
 from dynafast.sim.machines.disk import Disk, bare, record_of
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
@@ -41,9 +41,11 @@ _placing = lru_cache(maxsize=8)(place)
 
 
 @cache
-def _founded(nodes: int, data_format: int) -> tuple[list[Disk], int]:
+def _founded(nodes: int, data_format: int, regions: int) -> tuple[list[Disk], int]:
     """Return the disks of a new cluster with one partition, in preference order, and the time at which it stopped."""
-    scenario = ScenarioCluster(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format)
+    scenario = ScenarioCluster(
+        nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format, regions=regions
+    )
     scenario.begin()
     return [host.disk.copy() for host in scenario.holders(KEY) + scenario.others(KEY)], scenario.world.now
 
@@ -142,8 +144,8 @@ class Cluster:
         pausing: the clients whose calls pause, and until when.
     """
 
-    def __init__(self, nodes: int, data_format: int = NEW_FORMAT) -> None:
-        disks, stopped_ns = _founded(nodes, data_format)
+    def __init__(self, nodes: int, data_format: int = NEW_FORMAT, regions: int = 0) -> None:
+        disks, stopped_ns = _founded(nodes, data_format, regions)
         self.now_ns = (stopped_ns // SECOND + 1) * SECOND
         self.random = Random(0)  # noqa: S311 - must be repeatable, not secret
         self.busy: dict[str, Wire] = {}
@@ -170,11 +172,12 @@ class Cluster:
         self.random.seed(setup.ids)
         self.stored.clear()
         self.is_disturbed = False
+        homes = self.machines[: setup.replicas : REPLICAS]
         for machine, skew_ms in zip(self.machines, setup.skew, strict=False):
             machine.set_clock(skew_ms)
             machine.core.certain_until_ns = machine.core.homes.lease_ns = FOREVER_NS
             # The worst case: a node takes over as soon as it suspects the home, and the home never learns of that.
-            machine.core.homes.tenures[0] = Tenure.SETTLED if machine is self.machines[0] else Tenure.NEW
+            machine.core.homes.tenures[0] = Tenure.SETTLED if machine in homes else Tenure.NEW
         for peer in self._peers.values():
             peer.latency_ns = MS * (1 + self.random.random())  # a get asks the fastest replica
 

@@ -19,6 +19,7 @@ class TrialWrite:
         acked: when the client got the acknowledgement.
         strict: it was acknowledged without fallbacks.
         refused: the client was told that nothing was written.
+        region: that of the client.
     """
 
     name: str
@@ -32,6 +33,7 @@ class TrialWrite:
     strict: bool = False
     retried: bool = False
     refused: bool = False
+    region: int = 0
 
     @property
     def days(self) -> int:
@@ -52,6 +54,7 @@ class Read:
     shown: Shown
     strict: bool = True
     final: bool = False
+    region: int = 0
 
 
 @dataclass(slots=True)

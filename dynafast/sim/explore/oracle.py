@@ -9,6 +9,8 @@ began, if the gap exceeds the error of the clocks, or if both are strict and one
 
 Two plain puts have no other order, even if one was acknowledged before the other began. They are siblings, and neither
 asks the replicas about the other. So an overwrite that is concurrent with both may replace either one alone.
+
+With regions, only requests of the same region are strict with each other. Between regions, the clocks alone decide.
 """
 
 from collections.abc import Iterable, Iterator
@@ -107,7 +109,7 @@ class _Oracle:
             return True
         if second.overwrite and second.retried and RETRIED_OVERWRITE in self.exceptions:
             return False
-        return first.strict and second.strict and (first.overwrite or second.overwrite)
+        return _quorums_meet(first, second) and (first.overwrite or second.overwrite)
 
     def judge(self) -> Finding | None:
         choices = []
@@ -193,7 +195,11 @@ class _Oracle:
 
 
 def _must_see(read: Read, write: TrialWrite) -> bool:
-    return write.acked != FOREVER if read.final else read.strict and write.strict and write.acked < read.began
+    return write.acked != FOREVER if read.final else _quorums_meet(read, write) and write.acked < read.began
+
+
+def _quorums_meet(one: Read | TrialWrite, other: TrialWrite) -> bool:
+    return one.strict and other.strict and one.region == other.region
 
 
 def _finding(name: str, read: Read, reason: str) -> Finding:

@@ -50,6 +50,7 @@ def _failure(example: Example, faults: str, bugs: Collection[str]) -> dict[str, 
         words += ["--replay", str(small.schedule)]
     else:
         words += ["--faults", faults, "--seed", str(example.seeds.start), "--count", str(len(example.seeds))]
+        words += ["--regions", str(regions)] if (regions := example.schedule.setup.regions) else []
     return {"seed": example.seeds[-1], "detail": (small or example).finding.detail, "replay": shlex.join(words)}
 
 

@@ -20,7 +20,7 @@ REDIS_KINDS = ("redis-set", "redis-del")
 ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add", "atomic-lock")
 
 _EVENT = re.compile(
-    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|(?:drop|hedge):[A-Z]|(suspect|skip|trust|reset|repair|sweep):([0-3])(?!\3)[0-3]"
+    r"[A-Z0-8][>~][A-Z0-8](\.\d+)?|(?:drop|hedge):[A-Z]|(suspect|skip|trust|reset|repair|sweep):([0-8])(?!\3)[0-8]"
     r"|flood:[0-2]|wait:\d{1,5}|gc",
     re.ASCII,
 )
@@ -31,6 +31,7 @@ class Setup(NamedTuple):
 
     ids: int = 0  # the seed of write ids and actors, which break ties
     fallback: bool = False  # there is a fourth node, which is not a replica
+    regions: int = 0  # each has three replicas, which are numbered after those of the one before; 0: there are none
     format4: bool = False  # the cluster has that data format, whose rules let crossed writes be lost
     item: bool = False
     atomic: bool = False
@@ -45,12 +46,26 @@ class Setup(NamedTuple):
     @property
     def nodes(self) -> int:
         """The number of nodes."""
-        return REPLICAS + 1 if self.fallback else REPLICAS
+        return self.replicas + self.fallback
 
     @property
-    def shape(self) -> tuple[int, int]:
-        """The number of nodes and the data format. Trials with the same shape can share a cluster."""
-        return self.nodes, RANKS_FORMAT if self.format4 else NEW_FORMAT
+    def replicas(self) -> int:
+        """The number of nodes that are replicas, in all regions."""
+        return REPLICAS * max(1, self.regions)
+
+    @property
+    def shape(self) -> tuple[int, int, int]:
+        """The number of nodes, the data format and the regions. Trials with the same shape can share a cluster."""
+        return self.nodes, RANKS_FORMAT if self.format4 else NEW_FORMAT, self.regions
+
+    def region_of(self, via: tuple[int, ...]) -> int:
+        """Return the region of a client whose ring begins with these nodes."""
+        return via[0] % self.nodes // REPLICAS if self.regions and via else 0
+
+    def nodes_of(self, via: tuple[int, ...]) -> range:
+        """Return all nodes that such a client uses."""
+        first = REPLICAS * self.region_of(via)
+        return range(first, first + REPLICAS) if self.regions else range(self.nodes)
 
 
 class Begin(NamedTuple):
@@ -129,6 +144,10 @@ def _parse_setup(word: str) -> Setup:
     if head != "key":
         raise ValueError("a schedule begins with the word key")
     setup = Setup(**_parse_options(options, Setup._field_defaults))
+    if setup.regions not in (0, 2, 3) or (setup.regions and (setup.fallback or setup.format4)):
+        raise ValueError("regions must be 2 or 3, and excludes fallback and format4")
+    if setup.skew == Setup().skew:
+        setup = setup._replace(skew=(0,) * max(setup.nodes, len(setup.skew)))
     if len(setup.skew) < setup.nodes:
         raise ValueError("skew needs a number for each node")
     if setup.leader >= REPLICAS:

@@ -66,14 +66,14 @@ class Tally:
             self.examples[example.finding.name] = example
 
 
-def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collection[str] = ()) -> Tally:
+def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collection[str] = (), regions: int = 0) -> Tally:
     """Run one batch of seeds."""
     tally, began_s = Tally(schedules=len(seeds)), time.process_time()
-    rigs: dict[tuple[int, int], Rig] = {}
+    rigs: dict[tuple[int, int, int], Rig] = {}
     reached: set[str] = set()
     with watching(reached), injected(bugs):
         for seed in seeds:
-            adversary = Adversary(seed, faults)
+            adversary = Adversary(seed, faults, regions)
             shape = adversary.setup.shape
             # GC and the sweep would work through the keys of all earlier trials.
             shares_rig = {"gc", "ahead"}.isdisjoint(adversary.faults)

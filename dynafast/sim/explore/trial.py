@@ -39,20 +39,20 @@ LAST_READER = "Z"
 class Rig:
     """A cluster and its clients. Trials can follow each other on one rig, since each has a key of its own."""
 
-    def __init__(self, nodes: int, data_format: int = NEW_FORMAT) -> None:
-        self.cluster = Cluster(nodes, data_format)
+    def __init__(self, nodes: int, data_format: int = NEW_FORMAT, regions: int = 0) -> None:
+        self.cluster = Cluster(nodes, data_format, regions)
         self.keys = (b"key-%d" % number for number in count())
         self.past_writers = [self.cluster.connect("Y", node, discard) for node in range(REPLICAS)]
         for writer in self.past_writers:
             writer.requests.send(frame(hello(None, None)))
             writer.flush()
-        self._clients: dict[str, TrialClient] = {}
+        self._clients: dict[tuple[str, range], TrialClient] = {}
 
-    def client(self, name: str) -> TrialClient:
-        """Return the client with that name."""
-        if name not in self._clients:
-            self._clients[name] = TrialClient(self.cluster, name)
-        return self._clients[name]
+    def client(self, name: str, nodes: range) -> TrialClient:
+        """Return the client with that name which uses those nodes."""
+        if (name, nodes) not in self._clients:
+            self._clients[name, nodes] = TrialClient(self.cluster, name, nodes)
+        return self._clients[name, nodes]
 
 
 class Trial:
@@ -126,7 +126,7 @@ class Trial:
         """Return steps that stand in for hinted handoff, once an update with ``r=1`` keeps reading a stale replica."""
         if len(self.history.reads) < STALE_READS:
             return []
-        return [f"repair:{one}{other}" for one, other in permutations(range(REPLICAS), 2)]
+        return [f"repair:{one}{other}" for one, other in permutations(range(self.setup.replicas), 2)]
 
     def has_garbage(self) -> bool:
         """Whether some node has a record of the key with only tombstones and values that expire within a second."""
@@ -170,7 +170,8 @@ class Trial:
             RedisCall(self._scene, begin)
         else:
             kind = AtomicCall if self.setup.atomic else OrdinaryCall
-            self.calls[begin.client] = kind(self._scene, begin, self._rig.client(begin.client))
+            client = self._rig.client(begin.client, self.setup.nodes_of(begin.via))
+            self.calls[begin.client] = kind(self._scene, begin, client)
             self.calls[begin.client].start()
 
     def _interfere(self, step: str) -> None:
@@ -265,12 +266,12 @@ class Trial:
         if sources := differing(len(machines)):
             for node in sources:
                 self._take(f"repair:{node}0")
-            for node in differing(REPLICAS):
+            for node in differing(self.setup.replicas):
                 self._take(f"repair:0{node}")
             if any(machine.core.replica.gc.expired for machine in machines):
                 for machine in machines:  # a node that has swept a record does not take it back
                     machine.sweep()
-            if differing(REPLICAS):
+            if differing(self.setup.replicas):
                 raise ViolationError("diverged", "the replicas differ after they have merged each other's records")
 
     def _read_last(self) -> None:

@@ -46,9 +46,23 @@ class Budget:
                     return False
                 if len(dying.intersection(owner.node for owner in owners.values())) > 1:
                     return False
-        return self.allows_loss(host) and all(
-            self._agreed_elsewhere(host, ATOMIC_PREFIX + key) for key in self._sim.guarded
-        )
+        return self._allows_all_losses(host)
+
+    def allows_lost_region(self) -> bool:
+        """Whether the machines that are struck together may all die, although they have a whole region's replicas."""
+        others = [host for host in self._sim.hosts if host not in self._together]
+        if not all(host.awake and host.counts for host in self._sim.hosts):
+            return False
+        ids = {host.id for host in others}
+        for seats in (host.node.cluster.seats for host in others):
+            is_covered = all(ids.intersection(seats.holders(partition)) for partition in range(seats.partitions))
+            if seats.lost or seats.moving or not is_covered:
+                return False
+        return all(map(self._allows_all_losses, self._together))
+
+    def _allows_all_losses(self, host: Host) -> bool:
+        atomic_keys = (ATOMIC_PREFIX + key for key in self._sim.guarded)
+        return self.allows_loss(host) and all(self._agreed_elsewhere(host, key) for key in atomic_keys)
 
     def _agreed_elsewhere(self, host: Host, key: bytes) -> bool:
         """Whether another machine has accepted the state of an atomic key that *host* has, or a later one."""
@@ -94,13 +108,13 @@ class Budget:
         """
         self._sim.lose_records(host, keys)
         for history in self._sim.histories if keys is None else keys:
-            if not self._spared(host, history, seated=True):
+            if host.region == history.region and not self._spared(host, history, seated=True):
                 history.drift()
 
     def _spared(self, host: Host, history: KeyHistory, *, seated: bool = False) -> bool:
         """Whether other disks have every acknowledged version of a key that the disk of *host* has.
 
-        With *seated*, only the disks of machines that serve a seat of the key count.
+        With *seated*, only the disks of machines in its region that serve a seat of the key count.
         """
         here = covered(host, history.key, durable=False)
         if not here:
@@ -123,6 +137,8 @@ class Budget:
         """Return what the synced records of a key cover on the other disks. See `_spared` for *seated*."""
         elsewhere: dict[int, int] = {}
         for other in self._others(host):
+            if seated and other.region != host.region:
+                continue
             if self.serves(other, key) or (not seated and self._keeps(other, stored_as(key), host)):
                 elsewhere = joined(elsewhere, covered(other, key, durable=True))
         return elsewhere

@@ -95,7 +95,7 @@ def check_recovered(sim: SimulatedCluster) -> None:
         options = {"version": 0, "ttl": TTL_MS}
         expect(host, "taking a lock", wanted, Op.CHANGE, key, "set", b"held", rng.randbytes(16), options)
 
-    everywhere = {"r": sim.options.replicas}
+    everywhere = {"r": sim.facts.replicas}
     for (host, key), other in zip(keys.items(), sim.hosts[1:] + sim.hosts[:1], strict=True):
         expect(host, "a put", "ok", Op.PUT, key, b"value", None, rng.randbytes(16), {"ttl": TTL_MS})
         expect(other, "versions before the expiry", 1, Op.GET, key, everywhere)

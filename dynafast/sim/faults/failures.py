@@ -138,7 +138,7 @@ def partition(sim: SimulatedCluster, rng: Random) -> str:
     names = [host.name for host in sim.hosts]
     group = set(rng.sample(names, rng.randint(1, max(1, len(names) // 2))))
     pairs = [(a, b) for a in names for b in names if (a in group) != (b in group)]
-    _block(sim, rng, pairs)
+    block(sim, rng, pairs)
     return f"{' '.join(sorted(group))} from the others"
 
 
@@ -147,11 +147,12 @@ def one_way(sim: SimulatedCluster, rng: Random) -> str:
     """Block one direction between two machines: one still hears the other, but is not heard by it."""
     assume(len(sim.hosts) > 1)
     source, target = (host.name for host in rng.sample(sim.hosts, 2))
-    _block(sim, rng, [(source, target)])
+    block(sim, rng, [(source, target)])
     return f"{source} to {target}"
 
 
-def _block(sim: SimulatedCluster, rng: Random, pairs: list[tuple[str, str]]) -> None:
+def block(sim: SimulatedCluster, rng: Random, pairs: list[tuple[str, str]]) -> None:
+    """Let nothing flow from the first place of each pair to the second, for a while."""
     for pair in pairs:
         sim.network.block(*pair)
 

@@ -203,7 +203,7 @@ def replace(sim: SimulatedCluster, rng: Random) -> str:
     host = _destroy(sim, a_host(sim, rng))
     host.counts = False
     sim.forget(host)
-    heir = sim.make_host(1)
+    heir = sim.make_host(1, host.zone)
     enter(sim, heir, host.name, change=host)
     return f"{host.name} by {heir.name}"
 

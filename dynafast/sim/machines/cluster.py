@@ -17,7 +17,7 @@ from dynafast.sim.checks.losses import Cause, Loss, Restore
 from dynafast.sim.checks.seats import Row, SeatWatch
 from dynafast.sim.machines.disk import Disk, record_of, stored_as
 from dynafast.sim.machines.host import Host
-from dynafast.sim.machines.network import Network
+from dynafast.sim.machines.network import REGIONS, Network
 from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Options
 from dynafast.sim.workloads.collections import COMMANDS
@@ -45,7 +45,9 @@ class SimulatedCluster:
         self.options = options
         self.world = world
         self.network = Network(world, latency_us=options.latency_us, jitter_us=options.jitter_us, pieces=options.pieces)
-        if options.distance_ms:
+        if options.regions:
+            self.network.separate(options.distance_ms)
+        elif options.distance_ms:
             self.network.spread(options.distance_ms)
         self.clocks = ClockWatch(world)
         self.seats = SeatWatch(world, options.partitions)
@@ -55,9 +57,10 @@ class SimulatedCluster:
         self.facts = ClusterFacts(
             cluster=rng.randbytes(16),
             partitions=options.partitions,
-            replicas=options.replicas,
+            replicas=options.replicas * max(1, options.regions),
             read_quorum=options.r,
             write_quorum=options.w,
+            regions=REGIONS[: options.regions],
         )
         kinds, items = world.random("kinds"), world.random("item keys")
         choices = BLINDLY if options.blind else list(Kind)
@@ -70,6 +73,7 @@ class SimulatedCluster:
                 self.facts.cluster,
                 ordered=2 * options.w > options.replicas,
                 clocks=self.clocks,
+                region=number % self.facts.region_count,
             )
             for number in range(options.keys)
         ]
@@ -163,13 +167,18 @@ class SimulatedCluster:
 
     # ---- machines
 
-    def make_host(self, weight: int = 1) -> Host:
-        """Add a machine with an empty disk. It does not belong to the cluster yet."""
+    def make_host(self, weight: int = 1, zone: str | None = None) -> Host:
+        """Add a machine with an empty disk. It does not belong to the cluster yet. *zone* applies only with regions."""
         name = f"{self.name or 'n'}{len(self.every_host)}"
         host = Host(self.world, self.network, self.options, self.clocks, name)
         host.weight, host.on_ended = weight, self.host_ended
         host.on_stored, host.on_seats, host.on_giving_up = self._stored, self._see_seats, self._note_giving_up
-        self._locate(host, len(self.every_host))
+        if regions := self.facts.regions:
+            host.zone = zone or regions[len(self.every_host) % len(regions)]
+            host.region = self.facts.region_of(host.zone)
+            self.network.locate(name, host.zone)
+        else:
+            self._locate(host, len(self.every_host))
         self.every_host.append(host)
         return host
 
@@ -186,7 +195,7 @@ class SimulatedCluster:
 
     def make_heir(self, dead: Host) -> Host:
         """Do as `make_host`, for the replacement of a node. It has the same weight, host label and zone."""
-        heir = self.make_host(dead.weight)
+        heir = self.make_host(dead.weight, dead.zone)
         heir.label, heir.zone = dead.label, dead.zone
         return heir
 
@@ -201,7 +210,8 @@ class SimulatedCluster:
         time = clock.now() if clock.verified else max(clock.now(), from_ms(clock.system_ms))
         with suppress(CorruptRecordError):
             if data := host.disk.present(object_key):
-                is_replica = bool(host.node.cluster.view.own[self.partition(history.key)])
+                seats = host.node.cluster.local_view.own[self.partition(history.key)]
+                is_replica = bool(seats) and host.region == history.region
                 history.stored(record_of(data), host.name, time, keeps_ranks=is_replica and self.format > RANKS_FORMAT)
         if host.node.cluster.own.status is Status.LEAVING:  # it hands its hints to other nodes
             self.seats.move(self.partition(history.key))
@@ -215,7 +225,7 @@ class SimulatedCluster:
             if host.counts and (seats := host.node.cluster.view.own[partition]):
                 served |= seats
                 contexts.append(host.disk.context(stored_as(key)) or {})
-        if served.bit_count() < self.options.replicas:
+        if served.bit_count() < self.facts.replicas:
             return {}
         return {actor: min(context.get(actor, 0) for context in contexts) for actor in contexts[0]}
 
@@ -227,7 +237,7 @@ class SimulatedCluster:
                 cluster = host.node.cluster
                 holders = cluster.view.holders[partition]
                 owners, targets = frozenset(peer.id for peer in holders), frozenset(cluster.targets(partition))
-                row = Row(len({peer.host for peer in holders}), owners, targets)
+                row = Row(len({peer.host for peer in cluster.local_view.holders[partition]}), owners, targets)
             self.seats.see(host.name, partition, row)
 
     def welcome(self, host: Host) -> None:

@@ -55,6 +55,7 @@ class Host:
         self.weight = 1
         self.label = name  # its host for the cluster; the workers of one host have the same
         self.zone: str | None = None  # None: its region
+        self.region = 0  # its number in `ClusterFacts.regions`
         self.address = f"{name}:7411"
         self.disk = Disk()
         self.process: Process | None = None

@@ -64,6 +64,17 @@ class Network(Wires):
         delays["east", "west"] = delays["west", "east"] = distance_ms * MS // 2
         self.distance_ns = lambda place, far: delays[self.region(place), self.region(far)]
 
+    def separate(self, distance_ms: int) -> None:
+        """Put *distance_ms* between the places that `locate` puts into different regions. All others are near."""
+        regions = self._regions
+        self.distance_ns = lambda one, other: (
+            distance_ms * MS * (one in regions and other in regions and regions[one] != regions[other])
+        )
+
+    def locate(self, place: str, region: str) -> None:
+        """Put a place into a region."""
+        self._regions[place] = region
+
     def region(self, place: str) -> str:
         """Return the region of a place. Machines take turns by their numbers; all others are in the first."""
         if place not in self._regions:

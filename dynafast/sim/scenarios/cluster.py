@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import count, product
 from typing import Any, ClassVar, Self, TypeVar
 
-from dynafast.client.calls.keys import MAY_BE_SPLIT
+from dynafast.client.calls.keys import MAY_BE_ELSEWHERE, MAY_BE_SPLIT
 from dynafast.protocol import Op
 from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
@@ -179,7 +179,7 @@ class ScenarioCluster:
         reading = history.begin_read()
         answer = self._served(host, Op.GET, key, options or None)
         invariants.check_options(self.sim, history, Op.GET, options, answer[4], since_ns=reading.started_ns)
-        strict = excuses.is_strict(self.sim, Op.GET, answer[4])
+        strict = host.region == history.region and excuses.is_strict(self.sim, Op.GET, answer[4])
         return judge.check_read(history, reading, answer[2], answer[3], strict=strict, client="story")
 
     def put(self, host: Host, key: bytes, value: bytes | None, basis: Shown = NOTHING, **options: Any) -> Shown:
@@ -189,11 +189,13 @@ class ScenarioCluster:
         """
         history, id = self.history(key), next(self._ids)
         overwrite, ttl_ns = options.get("overwrite", False), options.get("ttl", 0) * MS
-        write = history.begin_write(id, value, basis, overwrite=overwrite, client="story", ttl_ns=ttl_ns)
+        write = history.begin_write(
+            id, value, basis, overwrite=overwrite, client="story", ttl_ns=ttl_ns, region=host.region
+        )
         answer = self._served(host, Op.PUT, key, value, basis.context, id, options or None)
         _, _, dot, _, context, receipt, write.told, versions = answer
         write.sent, write.quorum = options.get("time", dot[2]), receipt[0]
-        strict = excuses.is_strict(self.sim, Op.PUT, receipt)
+        strict = host.region == history.region and excuses.is_strict(self.sim, Op.PUT, receipt)
         judge.acknowledge(history, write, (dot[0], dot[1]), dot[2], strict=strict)
         self._sent.setdefault(key, [key, value, basis.context, id, {**options, "repeat": True, "time": dot[2]}])
         invariants.check_options(self.sim, history, Op.PUT, options, receipt, since_ns=write.started_ns)
@@ -208,9 +210,9 @@ class ScenarioCluster:
         history, options = self.history(key), self.sim.options
         reading = history.begin_read()
         _, _, versions, context, receipt, _ = self._served(host, Op.GET, key, None)
-        strict = excuses.is_strict(self.sim, Op.GET, receipt)
+        strict = host.region == history.region and excuses.is_strict(self.sim, Op.GET, receipt)
         shown = judge.check_read(history, reading, versions, context, strict=strict, client="story")
-        if versions or receipt[5] & MAY_BE_SPLIT:
+        if versions or receipt[5] & (MAY_BE_SPLIT | MAY_BE_ELSEWHERE):
             self.put(host, key, None, shown, overwrite=True)
         else:
             judge.acknowledge_empty_delete(
@@ -223,7 +225,8 @@ class ScenarioCluster:
         history.begin_touch(id, basis, "story", ttl_ms * MS)
         options |= {"only": True, "touch": True, "ttl": ttl_ms}
         answer = self._served(host, Op.PUT, key, *basis.values, basis.context, id, options)
-        history.acknowledge_touch(basis, strict=excuses.is_strict(self.sim, Op.PUT, answer[5]))
+        strict = host.region == history.region and excuses.is_strict(self.sim, Op.PUT, answer[5])
+        history.acknowledge_touch(basis, strict=strict)
 
     def update(self, host: Host, value: bytes | None, *keys: bytes) -> None:
         """Read each key, and replace what it has."""

@@ -20,7 +20,7 @@ from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.clocks import offset_of
-from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown
+from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS, SECOND
@@ -56,6 +56,8 @@ class _ToldCall(Call):
         reading, sim = self.history.begin_read(), self.client._sim
         yield from self.delete(self.history.key, **options)
         if not self._has_written:
+            if sim.facts.regions:
+                raise ViolationError("delete-holds", "a delete has written nothing for the other regions", self.history)
             r = options.get("r", sim.options.r)
             strict = self._read_strictly and r + sim.options.r > sim.options.replicas
             unasked = sim.options.replicas - r
@@ -91,7 +93,9 @@ class _ToldCall(Call):
             strict = self._is_strict(Op.PUT, options, result.receipt, began_ns)
             self.history.acknowledge_touch(self.shown, strict=strict)
             return result
-        begin = partial(self.history.begin_write, value=value, basis=self.shown, ttl_ns=ttl_ns)
+        begin = partial(
+            self.history.begin_write, value=value, basis=self.shown, ttl_ns=ttl_ns, region=self.client.region
+        )
         self.client.beginning = partial(begin, overwrite=bool(options.get("overwrite")))
         try:
             result = yield from super()._writing(kind, key, value, context, options, id)
@@ -109,7 +113,7 @@ class _ToldCall(Call):
             invariants.check_options(self.client._sim, self.history, op, lowered, _listed(receipt), since_ns=began_ns)
             return False
         invariants.check_options(self.client._sim, self.history, op, options, _listed(receipt), since_ns=began_ns)
-        return excuses.is_strict(self.client._sim, op, _listed(receipt))
+        return self.client.is_local(self.history) and excuses.is_strict(self.client._sim, op, _listed(receipt))
 
 
 class Client(Program):
@@ -126,7 +130,7 @@ class Client(Program):
         self._write: Write | None = None  # the write under way
         self._keys = keys
         self._habits = habits
-        self._replicas, self._tour = sim.options.replicas, sim.options.tour
+        self._replicas, self._tour = sim.facts.replicas, sim.options.tour
         self._expiring: Write | Operation | None = None  # the write in flight, if it has a TTL
         self.stale: dict[bytes, Shown] = {}
         self._versions: dict[bytes, tuple[bytes | None, int]] = {}  # what atomic keys have had, with the version
@@ -136,6 +140,10 @@ class Client(Program):
     def now(self) -> int:
         """The virtual time in nanoseconds."""
         return self._world.now
+
+    def is_local(self, history: KeyHistory) -> bool:
+        """Whether this client is in the region in which responses about a key can be strict."""
+        return self.region == history.region
 
     def start(self) -> Task:
         """Begin to read and write."""
@@ -289,7 +297,7 @@ class Client(Program):
         for history, reading in zip(self._keys, readings, strict=True):
             times = found.count(history.key)
             if times or not item_start(history.key):  # a scan of keys leaves items out
-                judge.check_listed(history, reading, times, strict=strict)
+                judge.check_listed(history, reading, times, strict=strict and self.is_local(history))
 
     def _segment_keys(
         self, call: Call, prefix: bytes, segments: list[Segment], **options: Any
@@ -315,7 +323,8 @@ class Client(Program):
         for (name, history), reading in zip(inside, readings, strict=True):
             result = found.get(name)
             rows, context = ([], None) if result is None else ([list(one) for one in result.versions], result.context)
-            shown = judge.check_read(history, reading, rows, context, strict=strict, client=f"{self.name} range")
+            is_strict = strict and self.is_local(history)
+            shown = judge.check_read(history, reading, rows, context, strict=is_strict, client=f"{self.name} range")
             if result is not None:
                 self.stale[history.key] = shown
 

@@ -36,7 +36,8 @@ LARGE_PAGES = QUICK._replace(page_count=1000, folded_count=1000)  # where round 
 TASKS = 2  # of each program, which share its lanes
 CALLS = 24  # of each task, while faults strike
 LATE_NS = 2 * SECOND  # for which it continues afterwards
-LOSING = frozenset({"wipe", "remove", "replace", "lose_host", "lose_zone"})  # these take copies from replicas
+# These take copies from replicas.
+LOSING = frozenset({"wipe", "remove", "replace", "lose_host", "lose_zone", "lose_region"})
 LOSING_UNSYNCED = frozenset({"power", "bad_flush"})
 FOLDS_MAX = 100  # in the last check of a window
 SETBACK_MS = 600_000
@@ -54,14 +55,14 @@ class Counting(Program):
         except DynafastError as error:
             history.fail(increment, is_uncertain=isinstance(error, WriteUncertainError))
         else:
-            history.acknowledge(increment, written, window)
+            history.acknowledge(increment, written, window, region=self.region)
         return increment.outcome
 
     def read(self, history: CounterHistory, *, is_final: bool = False, **options: object) -> Script[View]:
         """Read the counter, which may fold it, and check its value."""
         began_ns = self._world.now
         view: View = yield from self.calling(lambda call: calls.read(call, history.series, options))
-        history.check(view, began_ns, is_final=is_final)
+        history.check(view, began_ns, is_final=is_final, region=self.region)
         return view
 
     def reset(self, history: CounterHistory) -> Script[str]:
@@ -72,7 +73,7 @@ class Counting(Program):
         except DynafastError as error:
             history.fail(reset, is_uncertain=isinstance(error, WriteUncertainError))
         else:
-            history.acknowledge(reset, written)
+            history.acknowledge(reset, written, region=self.region)
         return reset.outcome
 
     def finish(self, script: Script[object]) -> object:
@@ -98,7 +99,7 @@ class Counting(Program):
         for _ in range(FOLDS_MAX):
             began_ns = self._world.now
             view = yield from self.calling(partial(calls.read_window, window=window))
-            history.check(view, began_ns, is_final=not view.has_summary())
+            history.check(view, began_ns, is_final=not view.has_summary(), region=self.region)
             if not (has_work or view.has_summary()):
                 return
             horizon = yield from self.calling(folding.ask_horizon)
@@ -127,12 +128,13 @@ class CounterUsers:
         losing = LOSING if options.group else LOSING | LOSING_UNSYNCED
         tuning = LARGE_PAGES if options.distance_ms else QUICK
         lengths = {"views": 0, "score": 0, "tries": sim.world.random("windows").choice([1000, 30_000])}
+        keeps_quorums, regions = losing.isdisjoint(options.weights), sim.facts.region_count
         self._histories = [
-            CounterHistory(sim, Series(key, length_ms, tuning), keeps_quorums=losing.isdisjoint(options.weights))
-            for key, length_ms in lengths.items()
+            CounterHistory(sim, Series(key, length_ms, tuning), keeps_quorums=keeps_quorums, region=number % regions)
+            for number, (key, length_ms) in enumerate(lengths.items())
         ]
         for number in range(count):
-            program = Counting(sim, f"counting{number}", timeout_ms=options.habits.timeout_ms)
+            program = Counting(sim, f"counting{number}", timeout_ms=options.habits.timeout_ms, region=number % regions)
             streams = [sim.world.random(f"{program.name}/{task}") for task in range(TASKS)]
             self.tasks += [program.spawn(self._work(program, rng)) for rng in streams]
 
@@ -163,7 +165,7 @@ class CounterUsers:
         if chance < 0.65:
             timeout_s = rng.choice([0.1, 0.3, 1.0]) + 0.008 * sim.options.distance_ms
             yield from program.add(history, rng.choice([1, 1, -1]), timeout_s, **options)
-        elif chance < 0.8 and history is self._histories[1]:
+        elif chance < 0.8 and history is self._histories[1] and program.region == history.region:
             yield from program.reset(history)
         else:
             with suppress(DynafastError):

@@ -96,25 +96,33 @@ class _WatchedCore(Core):
 
 
 class Program(Owner):
-    """One process with a client of the cluster *sim*. Its *name* must be unique in the run."""
+    """One process with a client of the cluster *sim*. Its *name* must be unique in the run.
+
+    It gets the addresses of one *region*; None: of any that has machines.
+    """
 
     ERRORS: tuple[type[Exception], ...] = (DynafastError,)  # these end a task, and any other ends the run
 
-    def __init__(self, sim: SimulatedCluster, name: str, *, timeout_ms: int = 10_000) -> None:
+    def __init__(
+        self, sim: SimulatedCluster, name: str, *, timeout_ms: int = 10_000, region: int | None = None
+    ) -> None:
         self.alive, self.name, self.place = True, name, "clients"
         self._sim, self._world = sim, sim.world
         self._waiting: dict[Task, Wait | list[Task]] = {}
         self._ends: dict[Link, End] = {}
         self._sent: list[tuple[Ticket, excuses.Sent]] = []  # the requests that may be in flight
         zones = [None] if sim.network.distance_ns is None else [None, *REGIONS]  # not always the client's own
+        regions = sorted({host.region for host in sim.hosts})
+        self.region = sim.world.random(f"region/{name}").choice(regions) if region is None else region
         self.core = _WatchedCore(
-            [host.address for host in sim.hosts],
+            [host.address for host in sim.hosts if host.region == self.region],
             timeout_s=timeout_ms / 1000,
             clock=lambda: self._world.now / SECOND,
             random=(luck := _Luck(f"{sim.world.seed}/library/{name}")),
             zone=sim.world.random(f"zone/{name}").choice(zones),
         )
         self.core.program = luck.program = self
+        self.core.region = sim.facts.regions[self.region] if sim.facts.regions else None
 
     def id_drawn(self, id: bytes) -> None:
         """Note a write id that the library has drawn."""

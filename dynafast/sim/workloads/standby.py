@@ -11,6 +11,7 @@ from dynafast.copies.pipeline import Meter
 from dynafast.copies.states import ATOMIC_ITEMS
 from dynafast.core.copies.standby import Standby
 from dynafast.errors import RefusedError
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import Period, state_of
@@ -44,7 +45,10 @@ def drawn_cluster(first: Simulation, name: str) -> Simulation:
     rng = first.world.random(f"shape/{name}")
     weights = {name: weight for name, weight in first.options.weights.items() if name in GENTLE}
     shape = {"nodes": rng.choice([3, 4]), "partitions": rng.choice([4, 16]), "replicas": 3, "r": 2, "w": 2}
-    return second_cluster(first, name, weights=weights, **shape | draw_quorums(rng, 3))
+    shape |= draw_quorums(rng, 3)
+    if shape["replicas"] * first.options.regions > SEATS_MAX_COUNT:
+        shape["regions"] = 0
+    return second_cluster(first, name, weights=weights, **shape)
 
 
 class MirrorProcess(JobProcess):

@@ -1,0 +1,75 @@
+"""The injected bugs of regions. ``drop-hint`` and ``sweep-while-split`` break two more of their rules."""
+
+from typing import Any
+
+from dynafast.client.calls import keys
+from dynafast.client.counters import folding
+from dynafast.core import node
+from dynafast.core.cluster.identity import ClusterFacts
+from dynafast.core.cluster.seats import SeatGroup
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.connections.links import Links
+from dynafast.core.health.monitor import HealthMonitor
+from dynafast.core.health.region_lag import RegionLag
+from dynafast.sim.bugs.patches import Bug, Function, around, instead
+
+ALONE = "replica-that-reaches-only-the-other-region"
+LAG = ("story: the lag covers",)
+
+
+def _with_whole_view(coordinator: Function, **named: Any) -> Any:
+    return coordinator(**named | {"local_view": named["view"]})
+
+
+def _one_group(cluster: ClusterState, partition: int) -> list[SeatGroup]:
+    owners = [owner.node for _, owner in sorted(cluster.seats.owners[partition].items())]
+    return [SeatGroup(range(cluster.facts.replicas), owners, cluster.targets(partition))]
+
+
+def _with_keepers(cluster: ClusterState, holders: list[tuple[Any, int]]) -> list[tuple[Any, int]]:
+    scope = cluster.local_view.scope
+    return [(peer, mask & scope) for peer, mask in holders if mask & scope]
+
+
+def _of_local_members(vacancies: Function, cluster: ClusterState, partition: int) -> list[tuple[Any, int]]:
+    return [row for row in vacancies(cluster, partition) if not cluster.peers[row[0].id].remote]
+
+
+def _always_east(hello: Function, *given: object) -> dict[str, object]:
+    return dict(hello(*given), region="east")
+
+
+BUGS = {
+    "count-remote-seats": Bug(ALONE, ("story: a get with {} ",), around(node, "Coordinator", _with_whole_view)),
+    "span-without-local-quorum": Bug(ALONE, ("story: a get with {'r': 4}",), instead(ClusterFacts, "local_quorum", 0)),
+    "one-home-for-all-regions": Bug(
+        "each-region-serves-by-itself", ("story: waits for no other",), around(node, "Coordinator", _with_whole_view)
+    ),
+    "judge-remote-nodes": Bug(
+        "each-region-serves-by-itself",
+        ("story: no node steps down",),
+        instead(HealthMonitor, "_local_reports", lambda monitor: monitor._reports),
+    ),
+    "seats-cross-regions": Bug(
+        "region-is-filled-later", ("story: each seat is in",), instead(ClusterState, "seat_groups", _one_group)
+    ),
+    "relay-to-keeper": Bug(
+        "region-is-filled-later", ("story: the east's quorum",), instead(ClusterState, "_local_holders", _with_keepers)
+    ),
+    "no-fallback-for-a-remote-giver": Bug(
+        "keeper-dies-while-it-gives-a-seat", ("story: GET",), around(ClusterState, "vacancies", _of_local_members)
+    ),
+    "delete-ignores-regions": Bug(
+        "logout-overtakes-a-remote-login", ("story: stays deleted",), instead(keys, "MAY_BE_ELSEWHERE", 0)
+    ),
+    "client-changes-region": Bug(
+        "address-moves-to-another-region", ("story: its own write",), around(Links, "hello", _always_east)
+    ),
+    "summary-in-a-region": Bug(
+        "counter-in-a-cut", ("counted-once",), instead(folding, "may_summarise", lambda _: True)
+    ),
+    "lag-ignores-hints": Bug("region-is-cut-off", LAG, instead(RegionLag, "_has_hints", lambda *_: False)),
+    "lag-ignores-missed-writes": Bug(
+        "write-for-a-cut-off-region-gets-no-hint", LAG, instead(RegionLag, "_missed_ns", lambda *_: 0)
+    ),
+}

@@ -1,0 +1,95 @@
+"""The faults of a cluster with regions: one region is cut off, or is lost and rebuilt as the manual says."""
+
+from functools import partial
+from random import Random
+from typing import Any
+
+from dynafast.protocol import Op
+from dynafast.sim.faults.budget import Budget
+from dynafast.sim.faults.failures import a_host, a_while, block
+from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, told
+from dynafast.sim.faults.registry import Frequency, assume, fault
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.world import MS
+
+DRAIN_NS = 200 * MS  # between two looks whether the writes of a region have left it
+DRAIN_LOOKS = 15
+ONE_WAY = 0.25  # share of the cuts
+
+
+def _a_region(sim: SimulatedCluster, rng: Random) -> tuple[list[Host], list[Host]]:
+    """Return the machines of some region, and all others."""
+    region = a_host(sim, rng).region
+    outside = [host for host in sim.hosts if host.region != region]
+    assume(outside)
+    return [host for host in sim.hosts if host.region == region], outside
+
+
+@fault("regions", Frequency.ONLY_NAMED)
+def cut_region(sim: SimulatedCluster, rng: Random) -> str:
+    """Cut a region off from the others, now and then only in one direction. Its clients keep working."""
+    inside, outside = _a_region(sim, rng)
+    pairs = [(one.name, other.name) for one in inside for other in outside]
+    is_one_way = rng.random() < ONE_WAY
+    block(sim, rng, pairs if is_one_way else pairs + [pair[::-1] for pair in pairs])
+    return f"{inside[0].zone}{' one way' * is_one_way}"
+
+
+@fault("regions", Frequency.ONLY_NAMED)
+def lose_region(sim: SimulatedCluster, rng: Random) -> str:
+    """Destroy all machines of a region, remove them, and let new ones join.
+
+    The region's clients lose it first. Its machines die once the budget allows that, since a write that has not left
+    the region would rightly be lost.
+    """
+    inside, _ = _a_region(sim, rng)
+    assume(not sim.changing and not sim.faults["lose_region"] and all(host.awake for host in sim.hosts))
+    assume(sim.begin_change(*inside))
+    for host in inside:
+        sim.network.block("clients", host.name)
+    _destroy(sim, rng, inside, DRAIN_LOOKS)
+    return str(inside[0].zone)
+
+
+def _destroy(sim: SimulatedCluster, rng: Random, hosts: list[Host], looks: int) -> None:
+    budget = Budget(sim, together=hosts)
+    is_allowed = looks < DRAIN_LOOKS and budget.allows_lost_region()
+    if not is_allowed and looks and sim.faulty:
+        sim.world.after(DRAIN_NS, _destroy, sim, rng, hosts, looks - 1)
+        return
+    for host in hosts:
+        sim.network.unblock("clients", host.name)
+        if is_allowed:
+            budget.strike(host)
+        else:
+            sim.end_change(host)
+    if is_allowed:
+        sim.world.trace(f"region {hosts[0].zone} is lost")
+        for host in hosts:
+            host.kill()
+            host.counts, host.doomed = False, True
+            sim.forget(host)
+        sim.heal_later(a_while(rng) // 4, partial(_remove, sim, rng, hosts, 0))
+
+
+def _remove(sim: SimulatedCluster, rng: Random, dead: list[Host], count: int) -> None:
+    """Remove the *dead* machines, of which *count* are gone already. Then let new ones join at their addresses."""
+
+    def done(response: list[Any] | None) -> None:
+        sim.world.trace(f"remove {dead[count].name} {told(response)}")
+        if told(response) in ("ok", "unknown-node"):
+            _remove(sim, rng, dead, count + 1)
+        else:
+            sim.world.after(AGAIN_NS, _remove, sim, rng, dead, count)
+
+    if count == len(dead):
+        pause_ns = a_while(rng) // 2
+        for host in dead:
+            heir = sim.make_host(zone=host.zone)
+            heir.swap_addresses(host)
+            sim.heal_later(pause_ns + a_while(rng) // 8, partial(enter, sim, heir, None, change=host))
+    elif sim.running:
+        OperatorRequest(sim, rng.choice(sim.running), Op.REMOVE, [dead[count].name, True], done)
+    else:
+        done(None)

@@ -1,0 +1,315 @@
+"""Scenarios of clusters with regions. The histories of their keys are strict in the east."""
+
+from functools import partial
+from typing import Any
+
+from dynafast._ext.keys import item_key
+from dynafast.client.calls import Call
+from dynafast.client.counters.layout import Series
+from dynafast.core.health.monitor import HealthMonitor
+from dynafast.errors import DynafastError
+from dynafast.protocol import Op
+from dynafast.sim.checks.counters import CounterHistory
+from dynafast.sim.faults.operators import enter, told
+from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.network import Network
+from dynafast.sim.machines.world import MS, SECOND
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, expect_outcome, shaped
+from dynafast.sim.workloads.counters import LARGE_PAGES, Counting
+from dynafast.sim.workloads.programs import Begin, Program
+
+DISTANCE_MS = 40
+EAST, WEST, SOUTH = range(3)
+HOUR_MS = 3_600_000
+
+two_regions = shaped(nodes=7, regions=2, distance_ms=DISTANCE_MS)  # the east has a host to spare
+three_regions = shaped(nodes=9, regions=3, distance_ms=DISTANCE_MS)
+
+
+def _in(cluster: ScenarioCluster, region: int) -> list[Host]:
+    """Return the machines of a region, the replicas of `KEY` first."""
+    return [host for host in cluster.holders(KEY) + cluster.others(KEY) if host.region == region]
+
+
+def _row(cluster: ScenarioCluster, host: Host, region: int) -> dict[str, Any]:
+    return dict(cluster.ok(host, Op.STATUS, None)["regions"][region])
+
+
+def _part(cluster: ScenarioCluster, hosts: list[Host]) -> None:
+    """Separate a region from the others at once. What it sends or is sent until the nodes notice is lost."""
+    cluster.part(hosts)
+    cluster.world.after(NOTICED_S * SECOND, _reset_blocked, cluster.sim.network)
+
+
+def _reset_blocked(network: Network) -> None:
+    for end in [end for pair in network.blocked for end in network.between(*pair)]:
+        network.reset(end)
+
+
+def _join(cluster: ScenarioCluster, zone: str, count: int) -> list[Host]:
+    hosts = [cluster.sim.make_host(zone=zone) for _ in range(count)]
+    for host in hosts:
+        enter(cluster.sim, host, None, change=host)
+    cluster.until(lambda: all(host in cluster.hosts for host in hosts), "the new nodes are let in")
+    return hosts
+
+
+def _expect_local_calls(cluster: ScenarioCluster, region: int) -> None:
+    """Make each kind of call on keys of many partitions. None may take as long as bytes need to another region."""
+    program = Program(cluster.sim, f"shop{region}-{cluster.world.now}", region=region)
+    for number in range(8):
+        key = b"%s-%d" % (program.name.encode(), number)
+        calls: dict[str, Begin] = {
+            "overwrite": partial(Call.put, key=key, value=b"1", overwrite=True),
+            "get": partial(Call.get, key=key),
+            "update": partial(Call.update, key=key, function=lambda _old: b"2"),
+            "touch": partial(Call.touch, key=key, ttl=3600),
+            "delete": partial(Call.delete, key=key),
+            "put of an item": partial(Call.put, key=item_key(key, b"tea"), value=b"3"),
+            "scan": partial(Call.keys, prefix=key, cursor=None, r=None, timeout=None),
+        }
+        for name, begin in calls.items():
+            began_ns = cluster.world.now
+            program.call(begin)
+            cluster.expect(cluster.world.now - began_ns < DISTANCE_MS * MS, f"a {name} waits for no other region")
+    program.stop()
+
+
+@three_regions
+def each_region_serves_by_itself(cluster: ScenarioCluster) -> None:
+    """No call on an ordinary key waits for another region, before and after two regions have lost each other."""
+    cluster.wait(3)
+    for region in (EAST, WEST, SOUTH):
+        _expect_local_calls(cluster, region)
+    cluster.cut_off(_in(cluster, EAST), _in(cluster, WEST))
+    _expect_local_calls(cluster, EAST)
+    stepped_down = [host.name for host in cluster.hosts if host.node.runner.component(HealthMonitor).stepped_down]
+    cluster.expect(not stepped_down, f"no node steps down for a link between regions, unlike {stepped_down}")
+
+
+@two_regions
+def replica_that_reaches_only_the_other_region(cluster: ScenarioCluster) -> None:
+    """The west's seats do not count for a request in the east. With ``r=4``, they are not enough either."""
+    one, two, three, spare = _in(cluster, EAST)
+    cluster.cut_off([one, two, spare])
+    cluster.put(one, KEY, b"ada")
+    for options in ({}, {"r": 4}):
+        outcome = told(cluster.ask(three, Op.GET, KEY, options))
+        cluster.expect(outcome == "unavailable", f"a get with {options} that would miss a local write fails")
+    expect_outcome(cluster, b"ada")
+
+
+@two_regions
+def write_for_a_second_region(cluster: ScenarioCluster) -> None:
+    """With ``w=4``, a write is in the west once it is acknowledged. No fallback in the east can take that place."""
+    east, west = _in(cluster, EAST), _in(cluster, WEST)
+    cluster.put(east[0], KEY, b"ada", w=4)
+    cluster.expect(any(cluster.stores(host, KEY) for host in west), "the west has the write")
+    cluster.cut_off(west)
+    response = cluster.ask(east[0], Op.PUT, b"other", b"bob", None, bytes(16), {"w": 4})
+    cluster.expect(told(response) == "unavailable" and "across regions" in response[3], f"it is refused: {response}")
+
+
+@two_regions
+def region_is_cut_off(cluster: ScenarioCluster) -> None:
+    """The coordinator keeps hints for the other region, and uses no fallback. The lag lasts until they have arrived."""
+    (one, _, _, spare), west = _in(cluster, EAST), _in(cluster, WEST)
+    cluster.wait(10)
+    cluster.expect(_row(cluster, one, WEST)["lag_seconds"] < 2, "a healthy region lags by little")
+    cluster.cut_off(west)
+    cluster.put(one, KEY, b"ada")
+    cluster.wait(3)
+    cluster.expect(len(one.node.cluster.replica.hints.pending) == len(west), "each remote replica has a hint")
+    cluster.expect(not cluster.stores(spare, KEY), "no fallback stands in for a remote replica")
+    for host, is_ready in ((one, False), (west[0], True)):
+        row = _row(cluster, host, WEST)
+        cluster.expect(row["lag_seconds"] >= 9 and row["ready"] is is_ready, f"{host.name} shows the cut: {row}")
+    _expect_lag_until_repair(cluster, west)
+
+
+@two_regions
+def write_for_a_cut_off_region_gets_no_hint(cluster: ScenarioCluster) -> None:
+    """The store refuses a hint, as it does at the limit. The lag lasts until anti-entropy has brought it."""
+    one, west = _in(cluster, EAST)[0], _in(cluster, WEST)
+    cluster.wait(10)
+    _part(cluster, west)
+    cluster.put(one, KEY, b"ada")
+    cluster.fill_disks(one)
+    cluster.wait(NOTICED_S + 1)
+    cluster.fill_disks()
+    cluster.expect(not one.node.cluster.replica.hints.pending, "there is no hint")
+    _expect_lag_until_repair(cluster, west)
+
+
+def _expect_lag_until_repair(cluster: ScenarioCluster, west: list[Host]) -> None:
+    cluster.fill_disks(*west)
+    cluster.unite()
+    cluster.wait(8)
+    cluster.expect(not any(cluster.stores(host, KEY) for host in west), "the write is still on its way")
+    cluster.expect(_row(cluster, west[0], WEST)["lag_seconds"] >= 8, "the lag covers the missing write")
+    cluster.fill_disks()
+    cluster.until(lambda: _row(cluster, west[0], WEST)["lag_seconds"] < 2, "the lag ends")
+    cluster.expect(all(cluster.stores(host, KEY) for host in west), "the west has the write by then")
+
+
+@two_regions
+def logout_overtakes_a_remote_login(cluster: ScenarioCluster) -> None:
+    """A delete finds nothing in a healthy cluster, since the value is still on its way from the west."""
+    program = Program(cluster.sim, "shop", region=EAST)
+    program.call(partial(Call.get, key=KEY))
+    cluster.wait(3)
+    cluster.ask(_in(cluster, WEST)[0], Op.PUT, KEY, b"ada", None, bytes(16), {"overwrite": True})
+    cluster.wait(0.005)
+    cluster.expect(program.call(partial(Call.delete, key=KEY)) is None, "the delete finds nothing")
+    cluster.rest()
+    cluster.expect(not program.call(partial(Call.get, key=KEY)).found, "the value stays deleted")
+    program.stop()
+
+
+@two_regions
+def logout_at_the_start_of_a_cut(cluster: ScenarioCluster) -> None:
+    """Before any node is in doubt, the east deletes a session that the west extends. The cut outlasts the old TTL."""
+    east, west = _in(cluster, EAST)[0], _in(cluster, WEST)
+    cluster.put(east, KEY, b"ada", overwrite=True, ttl=8000, w=6)
+    cluster.wait(3)
+    _part(cluster, west)
+    cluster.delete(east, KEY)
+    cluster.touch(west[0], KEY, HOUR_MS)
+    cluster.wait(100)
+    expect_outcome(cluster)
+
+
+@shaped(nodes=1, regions=2, distance_ms=DISTANCE_MS)
+def region_is_filled_later(cluster: ScenarioCluster) -> None:
+    """The east keeps the west's seats until that has nodes. Those serve nothing before they have their seats."""
+    east = [cluster.hosts[0], *_join(cluster, "east", 2)]
+    cluster.rest()
+    keys = cluster.fill(20)
+    cluster.expect(told(cluster.change(east[0], b"lock", "set", b"ada")) == "ok", "atomic keys work")
+    first = cluster.sim.make_host(zone="west")
+    first.disk.capacity = 0  # its streams pause
+    enter(cluster.sim, first, None, change=first)
+    cluster.until(
+        lambda: first in cluster.hosts and not first.node.coordinator.starting, "the first node of the west runs"
+    )
+    outcome = told(cluster.ask(first, Op.PUT, b"early", b"bob", None, bytes(16), None))
+    cluster.expect(outcome == "unavailable", "the east's quorum acknowledges no write of the west")
+    first.disk.capacity = None
+    _join(cluster, "west", 2)
+    cluster.rest()
+    for host in cluster.hosts:
+        own = host.node.cluster
+        cluster.expect(not any(seats & ~own.local_view.scope for seats in own.view.own), "each seat is in its region")
+    cluster.cut_off(east)
+    cluster.expect(all(cluster.get(first, key).values for key in keys), "the west has all keys")
+
+
+@shaped(nodes=1, regions=2, replicas=2, distance_ms=DISTANCE_MS)
+def keeper_dies_while_it_gives_a_seat(cluster: ScenarioCluster) -> None:
+    """A seat of the west is stuck on its way from the east. It gets a fallback, although all of the west is up."""
+    keeper, partition = cluster.hosts[0], cluster.partition(KEY)
+    cluster.put(keeper, KEY, b"ada")
+    first, second = west = [cluster.sim.make_host(zone="west") for _ in range(2)]
+    for host in west:
+        host.disk.capacity = 0  # its streams pause
+        enter(cluster.sim, host, None, change=host)
+    cluster.until(lambda: all(host in cluster.hosts for host in west), "the new nodes are let in")
+    cluster.wait(3)
+    first.disk.capacity = None
+    cluster.until(lambda: first.node.cluster.view.own[partition], "the first has its seat")
+    second.disk.capacity = None
+    cluster.as_soon_as(lambda: second.id in dict(keeper.node.cluster.given.get(partition, {}).values()), "it is given")
+    cluster.sim.network.block(keeper.name, second.name)
+    cluster.wait(1)
+    cluster.kill(keeper)
+    cluster.wait(NOTICED_S)
+    cluster.expect(len(first.node.cluster.seats.owners[partition]) == 3, "one seat has no owner")
+    cluster.expect(cluster.get(first, KEY).values == (b"ada",), "the west serves the key")
+    cluster.sim.network.unblock(keeper.name, second.name)
+    cluster.start(keeper)
+
+
+@shaped(nodes=1, regions=2, distance_ms=DISTANCE_MS)
+def keeper_of_an_empty_region_is_lost(cluster: ScenarioCluster) -> None:
+    """Three hosts have all six seats. Any two agree on an atomic key, and its state outlasts the loss of either."""
+    one, two, three = cluster.hosts[0], *_join(cluster, "east", 2)
+    cluster.rest()
+    cluster.kill(three)
+    cluster.wait(NOTICED_S)
+    cluster.expect(told(cluster.change(one, b"lock", "set", b"ada")) == "ok", "two hosts change an atomic key")
+    cluster.expect(told(cluster.ask(one, Op.SCAN, {"atomic": True})) == "ok", "they list atomic keys")
+    cluster.expect(told(cluster.ask(one, Op.RANGE, KEY, {"atomic": True})) == "ok", "they read atomic items")
+    cluster.kill(one)
+    cluster.wait(NOTICED_S)
+    cluster.expect(told(cluster.change(two, b"lock", "get")) == "unavailable", "one host is not enough")
+    cluster.bury(one)
+    cluster.start(three)
+    cluster.wait(7)
+    cluster.operate(two, Op.REMOVE, one.name, True)
+    cluster.rest()
+    cluster.expect(cluster.change(three, b"lock", "get")[2][0] == b"ada", "the change is still there")
+
+
+@two_regions
+def region_is_lost(cluster: ScenarioCluster) -> None:
+    """The west is lost and rebuilt. That loses only the writes that had not left it, and nothing of an atomic key."""
+    east, west = _in(cluster, EAST), _in(cluster, WEST)
+    cluster.put(west[0], KEY, b"ada", w=4)
+    cluster.expect(told(cluster.change(west[0], b"lock", "set", b"ada")) == "ok", "an atomic key is written")
+    cluster.part(west)
+    last = cluster.ask(west[0], Op.PUT, b"last", b"bob", None, bytes(16), None)
+    cluster.expect(told(last) == "ok", "the west acknowledges a last write")
+    for host in west:
+        cluster.sim.cut_power(host)
+        cluster.bury(host)
+    cluster.wait(7)
+    cluster.put(east[0], b"meanwhile", b"eve")
+    cluster.expect(told(cluster.change(east[0], b"lock", "get")) == "unavailable", "atomic keys lack their majority")
+    for host in west:
+        cluster.operate(east[0], Op.REMOVE, host.name, True)
+    cluster.rest()
+    cluster.expect(cluster.change(east[0], b"lock", "get")[2][0] == b"ada", "the atomic key is back")
+    new = _join(cluster, "west", 3)[0]
+    cluster.rest()
+    cluster.cut_off(east)
+    found = [cluster.get(new, key).values for key in (KEY, b"meanwhile", b"last")]
+    cluster.expect(found == [(b"ada",), (b"eve",), ()], f"the new west has all that had left the old one: {found}")
+
+
+@two_regions
+def address_moves_to_another_region(cluster: ScenarioCluster) -> None:
+    """A client's address of an eastern replica now leads to the west, which lacks the client's last write."""
+    (one, *_), west = _in(cluster, EAST), _in(cluster, WEST)
+    program = Program(cluster.sim, "shop", region=EAST)
+    program.call(partial(Call.get, key=KEY))
+    cluster.cut_off(west)
+    program.call(partial(Call.put, key=KEY, value=b"ada"))
+    cluster.kill(one, west[0])
+    one.swap_addresses(west[0])
+    cluster.start(west[0])
+    for _ in range(20):
+        cluster.wait(0.5)
+        try:
+            cluster.expect(program.call(partial(Call.get, key=KEY)).found, "the client reads its own write")
+        except DynafastError as error:
+            cluster.expect(not error, f"the client finds a node of its region: {error}")
+    program.stop()
+
+
+@two_regions
+def counter_in_a_cut(cluster: ScenarioCluster) -> None:
+    """The west reads a counter with many ended lanes while it is cut off. That must hide no increment of the east."""
+    history = CounterHistory(cluster.sim, Series(b"views", 0, LARGE_PAGES))
+    east, west = (Counting(cluster.sim, f"counting{region}", region=region) for region in (EAST, WEST))
+    cluster.wait(3)
+    cluster.part(_in(cluster, WEST))
+    east.finish(east.add(history, timeout_s=0.5))
+    for _ in range(4):
+        west.core.counters = None
+        west.finish(west.add(history, timeout_s=0.5))
+    cluster.wait(7)
+    west.finish(west.read(history))
+    cluster.kill(_in(cluster, EAST)[-1])  # while a member is down, no seal can correct a summary
+    cluster.unite()
+    cluster.wait(10)
+    east.finish(east.read(history))
