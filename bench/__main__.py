@@ -18,6 +18,7 @@ SUBJECTS = {
         "sla": ("bench.sla.command", "p99.9 while nodes die, join, freeze or are sick; goodput under overload"),
         "failover": ("bench.failover.command", "pauses and lost writes when a node fails, beside other stores"),
         "shop": ("bench.shop.command", "what a shop's visitors see while machines fail"),
+        "regions": ("bench.sla.regions", "latency, staleness and traffic with two regions"),
     },
     "Cost": {
         "account": ("bench.cost.account", "system calls, bytes and CPU time of one request"),
