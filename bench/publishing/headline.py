@@ -22,6 +22,7 @@ SOURCES = ("sla", "maintenance", "sustained", "failover", "peers")
 # The name of a system in the failover benchmark -> its title. Each of these syncs and replicates every write.
 FAILING_OVER = {
     failover.Dynafast.name: "dynafast, ordinary keys",
+    failover.DynafastRedis.name: "dynafast, Redis client",
     failover.Etcd.name: "etcd, defaults",
     failover.RedisTuned.name: "Redis Sentinel, tuned to 2 s",
 }
@@ -65,6 +66,7 @@ def _latency_rows(results: Mapping[str, Found]) -> Iterator[list[object]]:
 def latency(results: Mapping[str, Found]) -> Iterator[str]:
     """Yield the paragraphs about tail latency."""
     if rows := list(_latency_rows(results)):
+        yield "### Tail latency"
         yield f"Dynamo's target is that 99.9 % of requests take at most {LIMIT_MS:.0f} ms."
         yield table(["gets and puts", "per second", "failed", "p99.9"], rows)
     if "timeline" in results.get("sla", {}):
@@ -90,7 +92,8 @@ def pauses(found: Found) -> str:
             seconds = [f"{row[f'{phase}: pause s']:.2f} s" for phase in ("killed", "cut off")]
             lines.append([title, *seconds, f"{row['writes lost']:,} of {row['acknowledged']:,}"])
     return (
-        "Next, one of three machines fails under writes. In the other stores it is the leader, their worst case.\n\n"
+        "### Failover\n\n"
+        "One of three machines fails under writes. In the other stores it is the leader, their worst case.\n\n"
         f"{table(['longest pause', 'killed', 'cut off', 'writes lost'], lines)}"
     )
 
@@ -113,13 +116,15 @@ def speed(found: Found) -> str:
             lines.append([title, _rate(ran[0]), f"{other}: {_rate(ran[1])}"])
             busy = [(peers.middle(rounds, "client_cores") or 0) >= peers.BUSY for rounds in ran]
             limited |= {name for name, is_busy in zip(names, busy, strict=True) if is_busy}
-    notes = [f"Each store has {found['keys']:,} keys and syncs every write. Ranges span the rounds of a run."]
+    notes = [f"Each store has {found['keys']:,} keys and syncs every write."]
+    notes.append("Each cell gives the slowest and the fastest round.")
     notes.append("etcd is linearizable, and ordinary keys are not.")
     if limited:
         notes.append(f"The client may have limited {' and '.join(sorted(limited))}.")
     if len(lines) < len(COMPARED):
         notes.append(f"{len(COMPARED) - len(lines)} of {len(COMPARED)} comparisons have no result.")
-    return f"{' '.join(notes)}\n\n{table(['requests per second', 'dynafast', 'other store'], lines)}"
+    rates = table(["requests per second", "dynafast", "other store"], lines)
+    return f"### Throughput\n\n{' '.join(notes)}\n\n{rates}"
 
 
 def paragraphs(results: Mapping[str, Found]) -> list[str]:

@@ -43,6 +43,8 @@ RESULTS: dict[str, dict[str, object]] = {
         "rows": [
             {"system": "Redis Cluster", "acknowledged": 9000, "writes lost": 1200}
             | {"killed: pause s": 20.0, "cut off: pause s": 34.4},
+            {"system": "dynafast, Redis client", "acknowledged": 7000, "writes lost": 0}
+            | {"killed: pause s": 0.1, "cut off: pause s": 3.0},
             {"system": "Redis, Sentinel, tuned", "acknowledged": 8765, "writes lost": 12}
             | {"killed: pause s": 2.5, "cut off: pause s": 3.25},
         ],
@@ -156,11 +158,15 @@ def test_a_section_without_results_says_so(tmp_path: Path, name: str) -> None:
 
 def test_the_headline_has_latency_then_pauses_then_rates_with_exact_counts(tmp_path: Path) -> None:
     text, _ = filled("headline", tmp_path, "peers", "failover", "sla", "maintenance", "sustained")
-    assert re.findall(r"^\| (?:\d|Redis).*", text, re.M) == [
+    assert re.findall(r"^(?:### |\| (?:\d|Redis|dynafast)).*", text, re.M) == [
+        "### Tail latency",
         "| 5 nodes, 2,000 keys: kill, restart, join | 500 | 2 | 4 ms, missed |",
         "| 3 nodes, 1,000 keys: node replaced | 500 | 0 | 301 ms, missed |",
         "| 3 nodes, 5,000 keys: read from disk | 2,000 | 3 | 41 ms, missed |",
+        "### Failover",
+        "| dynafast, Redis client | 0.10 s | 3.00 s | 0 of 7,000 |",
         "| Redis Sentinel, tuned to 2 s | 2.50 s | 3.25 s | 12 of 8,765 |",
+        "### Throughput",
         "| 1 node, Redis SET | 1,000 to 3,000 | Valkey 9.1: 5,000 |",
     ]
     assert "may have limited Valkey. 3 of 4 comparisons have no result." in text
