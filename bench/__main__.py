@@ -47,6 +47,7 @@ SUBJECTS = {
         "paper": ("bench.paper.command", "the experiments of the Dynamo paper"),
         "sim": ("bench.simulated.sim", "the speed of the simulator"),
         "gossip": ("bench.simulated.gossip", "how fast news spreads among up to 1,000 nodes"),
+        "members": ("bench.simulated.members", "idle traffic, balance and failure detection with up to 96 nodes"),
         "report": ("bench.publishing.report", "measures nothing: writes the saved results into README and manual"),
     },
 }
