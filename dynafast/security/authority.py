@@ -133,7 +133,7 @@ class Authority:
         if prefix is not None:
             claims["prefix"] = prefix
         self._note("token", name, id, days, may=claims["may"], prefix=prefix)
-        return jwt.encode(claims, self._key, algorithm=ALGORITHM)
+        return jwt.encode(claims, token_key(self._key), algorithm=ALGORITHM)
 
     def issued(self) -> list[dict[str, Any]]:
         """Return what this authority has made, the oldest first, with the key ``withdrawn`` for each. No secrets."""
@@ -221,6 +221,11 @@ class Authority:
         row = {"kind": kind, "name": name, "id": id, "ends": ends.strftime(_DATE), **more}
         with (self.folder / _ISSUED).open("a") as file:
             file.write(json.dumps(row) + "\n")
+
+
+def token_key(key: ec.EllipticCurvePrivateKey | ec.EllipticCurvePublicKey) -> Any:
+    """Return a CA's key as PyJWT takes it: bound to its algorithm from release 2.16 on, and bare before."""
+    return jwt.Key.load(key, ALGORITHM) if hasattr(jwt, "Key") else key
 
 
 def _check_name(what: str, name: str) -> None:

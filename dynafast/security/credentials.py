@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from dynafast._ext.wire.connection import Connection
 from dynafast.access import NOBODY, Level, Pass, Rejection
 from dynafast.errors import AccessDeniedError, ConfigError
-from dynafast.security.authority import ALGORITHM, AUTHORITY, CA_NAME_PREFIX, NODE_CERTIFICATE, NODE_KEY
+from dynafast.security.authority import ALGORITHM, AUTHORITY, CA_NAME_PREFIX, NODE_CERTIFICATE, NODE_KEY, token_key
 from dynafast.security.bundle import ca_id, issuers, read_bundle, validity
 from dynafast.security.certificates import WITHDRAWN, check_node, id_of, is_for_node, read_withdrawn
 from dynafast.security.entrance import PEER_PROTOCOL, Entrance
@@ -140,7 +140,7 @@ class NodeCredentials:
             with suppress(jwt.InvalidSignatureError, jwt.InvalidKeyError):  # another CA's, or one on another curve
                 return issuer, jwt.decode(
                     token,
-                    key,
+                    token_key(key),
                     algorithms=[ALGORITHM],
                     options={"require": ["sub", "jti", "exp"], "verify_exp": False, "verify_iat": False},
                 )
