@@ -12,23 +12,28 @@ A peer that is down does not count while others of its region respond, since tho
 A region's lag is the largest among its nodes. It is an upper bound: heartbeats alone keep it near half a second.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.protocol import Status, is_uint
 
 MS = 1_000_000
 
 
 class RegionLag(BackgroundTask):
-    """Adds ``regions`` to STATUS. All times are those of this node, and count from its start at the earliest."""
+    """Adds ``regions`` to STATUS. All times are those of this node, and count from its start at the earliest.
+
+    Attributes:
+        repaired_ns: returns up to when this node and a peer have exchanged all records, or None. Anti-entropy sets it.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.repaired_ns: Callable[[Peer], int | None] = lambda _peer: None
         self._started_ns = 0
         self._received_ns: dict[Peer, int] = {}  # remote peer -> up to when this node has all of its writes
         self._told_ns: dict[Peer, int] = {}  # peer -> up to when it has all remote writes, as it last said
@@ -43,7 +48,7 @@ class RegionLag(BackgroundTask):
         if to.remote:
             times["sent"] = None if self._has_hints(to) else self.runner.progress.flows[to.id].echoed_ns or None
             times["missed"] = self._missed_ns(to)
-            times["repaired"] = self.runner.component(AntiEntropy).repaired_ns(to)
+            times["repaired"] = self.repaired_ns(to)
         return {name: None if ns is None else max(0, self.runner.now_ns - ns) // MS for name, ns in times.items()}
 
     def hear(self, peer: Peer, report: Any, requested_ns: int) -> None:
@@ -57,7 +62,7 @@ class RegionLag(BackgroundTask):
             return
         if "repaired" in ages:  # the peer's own times can be compared exactly
             repaired_ns, has_missed = requested_ns - ages["repaired"], ages["missed"] < ages["repaired"]
-        elif (compared_ns := self.runner.component(AntiEntropy).repaired_ns(peer)) is not None:
+        elif (compared_ns := self.repaired_ns(peer)) is not None:
             repaired_ns, has_missed = compared_ns, compared_ns < self.runner.now_ns - ages["missed"]
         else:
             return

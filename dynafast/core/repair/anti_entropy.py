@@ -34,6 +34,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.epochs import follow_refusal
+from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
 from dynafast.core.repair.responses import ROOTS_MAX, records_of, roots_of
@@ -84,6 +85,7 @@ class AntiEntropy(BackgroundTask):
         self._next_ns = 0
         self._queue: list[tuple[Pair, int]] = []  # partitions to be repaired, the next one last
         self._held_back: dict[tuple[bytes, bytes], int] = {}  # (peer, key) -> since when
+        runner.component(RegionLag).repaired_ns = self.repaired_ns
 
     def linked(self, peer: Peer) -> None:
         """Compare with *peer* soon, since it was away or is new."""
