@@ -116,6 +116,12 @@ def test_a_malformed_schedule_is_refused(text):
         Schedule.parse(text)
 
 
+def test_a_schedule_may_name_the_nodes_of_all_its_regions():
+    assert Schedule.parse("key,regions=3 0>7.9 wait:99").steps == ("0>7.9", "wait:99")
+    with pytest.raises(ConfigError, match="the nodes are 0 to 5"):
+        Schedule.parse("key,regions=2 reset:06")
+
+
 @pytest.mark.parametrize("words", ["--explore --nodes 5", "--explore --feed", "--replay key --seed 1"])
 def test_an_option_that_would_be_ignored_is_refused(words):
     assert "does not apply" in CliRunner().invoke(sim, words.split()).output

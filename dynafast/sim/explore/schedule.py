@@ -105,7 +105,7 @@ class Schedule(NamedTuple):
         try:
             setup = _parse_setup(word)
             for word in words:
-                steps.append(word if _EVENT.fullmatch(word) else _parse_begin(word, setup))
+                steps.append(_checked_event(word, setup) if _EVENT.fullmatch(word) else _parse_begin(word, setup))
         except ValueError as error:
             raise ConfigError(f"invalid schedule at {word!r}: {error}") from None
         return cls(setup, tuple(steps))
@@ -153,6 +153,14 @@ def _parse_setup(word: str) -> Setup:
     if setup.leader >= REPLICAS:
         raise ValueError(f"the leader is one of the replicas 0 to {REPLICAS - 1}")
     return setup
+
+
+def _checked_event(word: str, setup: Setup) -> str:
+    most = max(setup.nodes - 1, REPLICAS)  # events of the fallback are allowed without one
+    nodes = "" if word.startswith("wait:") else word.partition(".")[0]
+    if any(int(digit) > most for digit in re.findall(r"\d", nodes)):
+        raise ValueError(f"the nodes are 0 to {most}")
+    return word
 
 
 def _parse_begin(word: str, setup: Setup) -> Begin:
