@@ -10,7 +10,7 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 497),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 496),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
     (r"folders?", "directory", 258),
@@ -24,7 +24,7 @@ RETIRED = [
     (r"rooms?", "layer, budget, free space", 139),
     (r"withdr[ae]wn?s?", "revoke", 51),
     (r"fencing numbers?", "fencing token", 1),
-    (r"stor(y|ies)", "scenario", 191),
+    (r"stor(y|ies)", "scenario", 184),
     (r"broken rules?", "injected bug", 6),
     (r"live page", "dashboard", 4),
     (r"c[ao]mes? to rest", "converge", 12),

@@ -15,7 +15,6 @@ from dynafast.sessions.store import Sessions
 from dynafast.testing import COMMAND, Cluster, ClusterError
 from tests.cluster.command import run, said
 from tests.cluster.load import eventually
-from tests.cluster.test_standby import mirror_once, operate
 from tests.web.conftest import web_of
 
 SMALL = ["--memory", "64"]
@@ -255,7 +254,7 @@ def test_an_existing_cluster_moves_by_a_standby():
         with old.client() as client:
             client.put_many({f"key {number}": b"v" for number in range(300)})
             client.atomic.put("stock", b"7")
-        assert said(mirror_once(old, new))[0] == 0
-        assert said(operate("promote", new))[0] == 0
+        assert said(run(old, "mirror", "--to", ",".join(new.addresses), "--once"))[0] == 0
+        assert said(run(new, "promote"))[0] == 0
         with new.client(side=new.region("us")) as us:
             assert (us.get("key 299").value, us.atomic.increment("stock"), len(list(us.scan("key ")))) == (b"v", 8, 300)

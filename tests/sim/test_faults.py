@@ -112,7 +112,9 @@ def test_profiles_name_only_faults_that_exist() -> None:
 
 def test_seeds_can_draw_every_fault() -> None:
     in_profiles = {name for profile in PROFILES.values() for name in profile.faults}
-    assert {name for name, frequency in FREQUENCIES.items() if frequency is Frequency.ONLY_NAMED} <= in_profiles
+    with_regions = [draw(World(seed), nodes=6, ops=1, faults=None, regions=2).weights for seed in range(1, 30)]
+    only_named = {name for name, frequency in FREQUENCIES.items() if frequency is Frequency.ONLY_NAMED}
+    assert only_named <= in_profiles.union(*with_regions)
 
 
 @pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])

@@ -46,6 +46,11 @@ class Bug:
         return any(invariant == violation.invariant and part in violation.detail for invariant, _, part in signs)
 
 
+def expecting(*parts: str) -> tuple[str, ...]:
+    """Return the signs of a bug that fails an expectation of its scenario, whose text has one of these *parts*."""
+    return tuple(f"story: {part}" for part in parts)
+
+
 def showing(*signs: str) -> Callable[..., Bug]:
     """Return a constructor of bugs that all have these *signs*."""
     return lambda scenario, *patches: Bug(scenario, signs, *patches)

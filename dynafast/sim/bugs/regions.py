@@ -11,10 +11,10 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.links import Links
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.region_lag import RegionLag
-from dynafast.sim.bugs.patches import Bug, Function, around, instead
+from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead
 
 ALONE = "replica-that-reaches-only-the-other-region"
-LAG = ("story: the lag covers",)
+LAG = expecting("the lag covers")
 
 
 def _with_whole_view(coordinator: Function, **named: Any) -> Any:
@@ -40,30 +40,30 @@ def _always_east(hello: Function, *given: object) -> dict[str, object]:
 
 
 BUGS = {
-    "count-remote-seats": Bug(ALONE, ("story: a get with {} ",), around(node, "Coordinator", _with_whole_view)),
-    "span-without-local-quorum": Bug(ALONE, ("story: a get with {'r': 4}",), instead(ClusterFacts, "local_quorum", 0)),
+    "count-remote-seats": Bug(ALONE, expecting("a get with {} "), around(node, "Coordinator", _with_whole_view)),
+    "span-without-local-quorum": Bug(ALONE, expecting("a get with {'r': 4}"), instead(ClusterFacts, "local_quorum", 0)),
     "one-home-for-all-regions": Bug(
-        "each-region-serves-by-itself", ("story: waits for no other",), around(node, "Coordinator", _with_whole_view)
+        "each-region-serves-by-itself", expecting("waits for no other"), around(node, "Coordinator", _with_whole_view)
     ),
     "judge-remote-nodes": Bug(
         "each-region-serves-by-itself",
-        ("story: no node steps down",),
+        expecting("no node steps down"),
         instead(HealthMonitor, "_local_reports", lambda monitor: monitor._reports),
     ),
     "seats-cross-regions": Bug(
-        "region-is-filled-later", ("story: each seat is in",), instead(ClusterState, "seat_groups", _one_group)
+        "region-is-filled-later", expecting("each seat is in"), instead(ClusterState, "seat_groups", _one_group)
     ),
     "relay-to-keeper": Bug(
-        "region-is-filled-later", ("story: the east's quorum",), instead(ClusterState, "_local_holders", _with_keepers)
+        "region-is-filled-later", expecting("the east's quorum"), instead(ClusterState, "_local_holders", _with_keepers)
     ),
     "no-fallback-for-a-remote-giver": Bug(
-        "keeper-dies-while-it-gives-a-seat", ("story: GET",), around(ClusterState, "vacancies", _of_local_members)
+        "keeper-dies-while-it-gives-a-seat", expecting("GET"), around(ClusterState, "vacancies", _of_local_members)
     ),
     "delete-ignores-regions": Bug(
-        "logout-overtakes-a-remote-login", ("story: stays deleted",), instead(keys, "MAY_BE_ELSEWHERE", 0)
+        "logout-overtakes-a-remote-login", expecting("stays deleted"), instead(keys, "MAY_BE_ELSEWHERE", 0)
     ),
     "client-changes-region": Bug(
-        "address-moves-to-another-region", ("story: its own write",), around(Links, "hello", _always_east)
+        "address-moves-to-another-region", expecting("its own write"), around(Links, "hello", _always_east)
     ),
     "summary-in-a-region": Bug(
         "counter-in-a-cut", ("counted-once",), instead(folding, "may_summarise", lambda _: True)
