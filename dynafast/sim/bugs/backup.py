@@ -37,8 +37,8 @@ def _all_are_deletions(divide: Function, page: object) -> object:
     return deletions + fences, []
 
 
-def _assume_feed(begin: Function, call: object, prefix: bytes) -> Generator[Any, Any, object]:
-    summary, status = yield from begin(call, prefix)
+def _assume_feed(begin: Function, call: object, **named: Any) -> Generator[Any, Any, object]:
+    summary, status = yield from begin(call, **named)
     return summary, {"feed": {}} | status
 
 
