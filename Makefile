@@ -145,6 +145,7 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) dynamodb $(call SIZED,--rounds 3) --json $(RESULTS)/dynamodb.json
 	-$(BENCH) feed $(QUICK) --no-instructions --json $(RESULTS)/feed.json
 	-$(BENCH) copies --keys $(if $(QUICK),20000,1000000) --json $(RESULTS)/copies.json
+	-$(BENCH) members $(QUICK) --json $(RESULTS)/members.json
 	-$(BENCH) redis-import --json $(RESULTS)/import-redis.json
 	-$(BENCH) dynamodb-files $(call SIZED,--items 200000) --json $(RESULTS)/import-dynamodb.json
 	$(BENCH) report
