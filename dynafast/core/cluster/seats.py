@@ -15,6 +15,7 @@ from typing import NamedTuple
 from dynafast._ext.data.seat_rows import difference, rows_of, union
 from dynafast.core.cluster.entries import Entry
 from dynafast.errors import PeerProtocolError
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import Status, is_uint
 
 _SEAT = struct.Struct(">IBI")
@@ -22,6 +23,7 @@ _GIVEN = 0x80  # bit in the byte of the seat's number: the seat was given away, 
 
 
 SEAT_SIZE = _SEAT.size
+SEAT_MASKS = range(1, 1 << SEATS_MAX_COUNT)  # the seats that a peer may state, as bits, if it has any
 VACANT_K = 1 << 16  # more than the hand-overs that a seat can have had without any remaining node knowing
 
 

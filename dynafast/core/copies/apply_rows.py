@@ -8,16 +8,14 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.request.apply_page import next_marks
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.request.view import Peer
+from dynafast.core.cluster.seats import SEAT_MASKS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies import apply_state
 from dynafast.core.copies.apply_state import Row, Writer
 from dynafast.core.copies.standby import Votes
 from dynafast.core.repair.responses import ABSENT
-from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import APPENDS
 from dynafast.storage.interface import object_key
-
-_SEATS = range(1, 1 << SEATS_MAX_COUNT)  # as bits
 
 Load = tuple[str, Peer, list[Any], Any]  # a step of LOAD, to whom, its rows, and which keys these are
 
@@ -108,7 +106,7 @@ class RowBatch:
         for one, (seats, result) in zip(keys, results, strict=True):
             if self._step == "write" and one.row.is_atomic:
                 one.is_done = result is True
-            elif seats in _SEATS:
+            elif seats in SEAT_MASKS:
                 if self._step == "read" and result is not None:
                     has_record = True
                     self._take(one, result)

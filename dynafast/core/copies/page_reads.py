@@ -30,6 +30,7 @@ from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
+from dynafast.core.cluster.seats import SEAT_MASKS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies.standby import Votes
 from dynafast.core.feed.polls import RETRY, FeedPolls
@@ -46,7 +47,6 @@ from dynafast.errors import (
     RefusedError,
     UnavailableError,
 )
-from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import FEED_KEYS_MAX, Op, cursor_at, is_uint, size_of
 from dynafast.storage.interface import SCAN_SIZE, partition_range
 
@@ -58,7 +58,6 @@ READ_COUNT_MAX = 256  # records that one piece of work reads
 PACKED_COUNT = 512  # that it packs
 UNPACKED_COUNT = 256  # that it turns into states as the feed has them
 COST_SIZE = 4096  # this many bytes of records count as one more record
-_SEATS = range(1, 1 << SEATS_MAX_COUNT)  # as bits
 
 Steps = Generator[Step, Any, bool]
 
@@ -332,9 +331,9 @@ class _Page:
         match result:
             case [0, _, _]:
                 return
-            case [int(seats), until, None] if until == extent.until and seats in _SEATS:
+            case [int(seats), until, None] if until == extent.until and seats in SEAT_MASKS:
                 pass
-            case [int(seats), bytes(until), list(rows)] if all(map(_is_digest, rows)) and seats in _SEATS:
+            case [int(seats), bytes(until), list(rows)] if all(map(_is_digest, rows)) and seats in SEAT_MASKS:
                 differing = extent.listing.digests().items() ^ dict(rows).items()
                 self.unsure.update(key for key, _ in differing if key > extent.after and self.wanted.has(key))
                 if until < extent.until:

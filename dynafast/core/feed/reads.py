@@ -25,6 +25,7 @@ from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
+from dynafast.core.cluster.seats import SEAT_MASKS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.polls import RETRY, FeedPolls
 from dynafast.core.gc.by_key import KeyCollection
@@ -40,7 +41,7 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
-from dynafast.limits import KEY_MAX, SEATS_MAX_COUNT
+from dynafast.limits import KEY_MAX
 from dynafast.protocol import FEED_KEYS_MAX, Op, is_uint
 from dynafast.storage.interface import object_key
 
@@ -51,8 +52,6 @@ RESPONSE_MS = 2000
 State = list[Any]  # as STATES returns it
 Votes = dict[int, int]  # host -> the seats that it has stated, as bits
 Done = Callable[[Any, DynafastError | None], None]
-
-_SEATS = range(1 << SEATS_MAX_COUNT)  # as bits
 
 
 @dataclass(slots=True)
@@ -368,7 +367,9 @@ def _confirmations(response: Any, count: int) -> tuple[int, list[list[Any]]]:
 
 
 def _is_confirmation(row: object) -> bool:
-    return type(row) is list and len(row) == 2 and row[0] in _SEATS and type(row[1]) in (bool, bytes)
+    return (
+        type(row) is list and len(row) == 2 and (row[0] == 0 or row[0] in SEAT_MASKS) and type(row[1]) in (bool, bytes)
+    )
 
 
 def _is_atomic_state(state: object) -> bool:
