@@ -125,9 +125,10 @@ soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
 # Measures and regenerates the published results: 85 minutes on an idle machine, and over two hours more for churn.
-# QUICK=--quick takes minutes.
+# CHURN=mass-expiry leaves out the two long parts of churn, and QUICK=--quick takes minutes.
 # Some benchmarks exit with status 1 if they miss a target. Their results are published all the same.
 QUICK ?=
+CHURN ?= expiring deleted mass-expiry
 BENCH = $(BIN)/python -m bench
 RESULTS = bench/results
 # Takes the options of a full run, and gives those of this run.
@@ -139,8 +140,10 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) shop $(QUICK) --json $(RESULTS)/shop.json
 	-$(BENCH) failover --jobs 3 --json $(RESULTS)/failover.json
 	-$(BENCH) maintenance $(call SIZED,--records 1000000) $(addprefix --only ,count expire crash replace large) --json $(RESULTS)/maintenance.json
-	-for part in expiring deleted mass-expiry; do $(BENCH) churn $(QUICK) --part $$part --json $(RESULTS)/churn-$$part.json; done
+	-for part in $(CHURN); do $(BENCH) churn $(QUICK) --part $$part --json $(RESULTS)/churn-$$part.json; done
 	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
+	-$(BENCH) regions $(QUICK) --json $(RESULTS)/regions.json
+	-$(BENCH) counters $(QUICK) --json $(RESULTS)/counters.json
 	-$(BENCH) client --rounds 41 --json $(RESULTS)/client.json
 	-$(BENCH) dynamodb $(call SIZED,--rounds 3) --json $(RESULTS)/dynamodb.json
 	-$(BENCH) feed $(QUICK) --no-instructions --json $(RESULTS)/feed.json
