@@ -441,10 +441,12 @@ cdef class Core:
         return False
 
     cdef bint has_replica(self, bytes key, besides) except -1:
-        """Whether a replica of *key* may be up, besides those at the given addresses."""
+        """Whether a replica of *key* is left to ask, besides those at the given addresses. A silent one is not."""
+        cdef tuple replicas = self.seeds if self.ring is None else self.ring.serving(key)
+        cdef list skipped = [address for address in replicas if address in besides or self.is_silent(address)]
         if self.ring is None:
-            return len(besides) < len(self.seeds)
-        return self.first(key, near=False, besides=besides) is not None
+            return len(skipped) < len(replicas)
+        return self.first(key, near=False, besides=skipped) is not None
 
     cdef str not_ruled_out(self, tried):
         """Return a node that is not in *tried*, and that this client has not seen fail; None: there is none.

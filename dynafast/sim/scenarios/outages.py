@@ -73,6 +73,30 @@ def cart_while_two_replicas_fall_silent(cluster: ScenarioCluster) -> None:
     cluster.expect((len(rows), primaries, fallbacks) == (1, 1, 1), "one replica and one fallback show the cart")
 
 
+@shaped(nodes=4, distance_ms=0)
+def two_replicas_fall_silent(cluster: ScenarioCluster) -> None:
+    """Two replicas of a cart vanish under a busy client, whose connections stay open. No call fails meanwhile."""
+    calls: list[Begin] = [
+        lambda call: call.range_page(Items(CART, atomic=False), None),
+        lambda call: call.get(CART),
+        lambda call: call.put(CART, b"1", overwrite=True),
+        lambda call: call.update(CART, lambda _: b"2"),
+    ]
+    shop, lost = Program(cluster.sim, "shop", timeout_ms=5000), cluster.holders(MILK)[:2]
+    for host in cluster.hosts:
+        shop.core.link(host.address)
+    tasks = []
+    for step in range(40):
+        if step == 10:
+            cluster.part(lost)
+            _hide(cluster, *lost)
+        tasks += [shop.spawn(shop.calling(begin)) for begin in calls]
+        cluster.wait(0.1)
+    cluster.until(lambda: all(task.done for task in tasks), "all calls end")
+    errors = [task.error for task in tasks if task.error is not None]
+    cluster.expect(not errors, f"no call fails: {errors[:1]}")
+
+
 @shaped(nodes=3)
 def last_machine_serves(cluster: ScenarioCluster) -> None:
     """Two of three machines vanish while the client is idle. Its calls degrade, without waiting, until they return."""
