@@ -37,12 +37,12 @@ def smallest_quorum(facts: ClusterFacts) -> int:
 
 @dataclass(slots=True)
 class _Poll:
-    """One FEED request. *position* advances while the poll skips keys that lack its prefixes."""
+    """One FEED request. *position* advances while the poll skips keys that lack its prefix."""
 
     connection: Connection
     id: int
     position: bytes | None
-    prefixes: tuple[bytes, ...]
+    prefix: bytes
     until_ns: int
 
 
@@ -111,7 +111,10 @@ class FeedPolls(BackgroundTask):
             raise OverloadedError("the connection has too many unread responses", RETRY)
 
     def prefixes(self, prefix: bytes) -> tuple[bytes, ...]:
-        """Return the prefixes of the stored keys that a plain *prefix* covers, including all databases and items."""
+        """Return the prefixes of the stored keys that a plain *prefix* covers, including all databases and items.
+
+        Do not keep them: they depend on the data format, which can change while a poll waits.
+        """
         return listed_prefixes(prefix) if self.runner.requests.new_format else stored_prefixes(prefix)
 
     def _poll(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -139,7 +142,7 @@ class FeedPolls(BackgroundTask):
             raise OverloadedError(f"{POLLS_MAX} polls of the feed are in progress at this node", RETRY)
         self._count += 1
         until_ns = self.runner.now_ns + wait_ms * 1_000_000
-        poll = _Poll(connection, id, position, self.prefixes(prefix), until_ns)
+        poll = _Poll(connection, id, position, prefix, until_ns)
         if wait_ms and position is not None:  # until the next tick at least, so that a steady load comes in batches
             self._waiting.append(poll)
         else:
@@ -164,7 +167,7 @@ class FeedPolls(BackgroundTask):
     def _serve(self, log: FeedLog, poll: _Poll) -> None:
         head = self._synced
         try:
-            found = None if poll.position is None else log.read(poll.position, head, poll.prefixes)
+            found = None if poll.position is None else log.read(poll.position, head, self.prefixes(poll.prefix))
         except StoreError as error:
             self._count -= 1
             poll.connection.fail(poll.id, "store-error", str(self.cluster.refusal(error)))

@@ -11,6 +11,7 @@ from unittest.mock import patch
 from dynafast._ext.codec import loads
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
+from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.feed import ChangePage
 from dynafast.core import node
@@ -26,6 +27,7 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, US
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
 from dynafast.sim.workloads.feed import Follower
+from dynafast.storage.interface import NEW_FORMAT
 
 
 class FeedCluster(ScenarioCluster):
@@ -336,6 +338,21 @@ def quiet_prefix(cluster: FeedCluster) -> None:
     cluster.follow(3)
     cluster.trim(*cluster.hosts)
     cluster.expect_gaps(0)
+
+
+@shaped(format=2)
+def upgrade_within_a_poll(cluster: FeedCluster) -> None:
+    """The data format gains items while the polls wait for an entry. The first item is delivered all the same."""
+    item = item_key(KEY, b"item")
+    cluster.follower.start()
+    cluster.as_soon_as(lambda: cluster.follower.caught_up, "the follower catches up")
+    cluster.wait(1.2)  # the second polls have just begun
+    for step in ("reserve", "switch"):
+        cluster.ok(cluster.hosts[0], Op.UPGRADE, step, True)
+    cluster.sim.format = NEW_FORMAT
+    cluster.put(cluster.hosts[0], item, b"value")
+    cluster.follower.catch_up()
+    cluster.expect(cluster.follower.values(item) == [b"value"], "the item is delivered")
 
 
 def _values(answer: list[Any]) -> dict[bytes, list[bytes]]:
