@@ -24,7 +24,7 @@ from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, sleep, t
 from dynafast.copies.listing import Listing, part_before, sweep
 from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, copy
 from dynafast.copies.sink import paced
-from dynafast.copies.sources import read_states
+from dynafast.copies.sources import Stalls, read_states
 from dynafast.copies.states import JANITOR_ITEMS
 from dynafast.errors import (
     AccessDeniedError,
@@ -59,6 +59,7 @@ class _Changes:
     Attributes:
         ask: makes a call of the source cluster, and retries it.
         cursor: where the feed continues behind the pages that it has read; empty: all keys must be copied.
+        once: the mirror has to end, so it fails if the feed gets no closer to catching up.
         time, read_at: the source's time and the monotonic one, after the last read.
         part: how much of a full copy has been read.
         reads_all_logs: until it has caught up, a new consumer waits briefly for all logs, and not only for a quorum.
@@ -68,6 +69,7 @@ class _Changes:
     timeout_s: float
     rate: float | None
     cursor: bytes
+    once: bool
     time: int = 0
     read_at: float = 0.0
     part: float = 0.0
@@ -75,6 +77,7 @@ class _Changes:
     _is_scanning: bool = False
     _consumer: Consumer | None = None
     _slowness: int = SLOWNESS_MIN  # see `Consumer`
+    _stalls: Stalls = field(default_factory=Stalls)
     _ready: deque[Page[StatePage] | None] = field(default_factory=deque)
 
     def forget(self) -> None:
@@ -84,6 +87,7 @@ class _Changes:
     def read(self) -> Job[Page[StatePage] | None]:
         """See `Source.read`. If a rate limit cuts up a page, only the last part has cursor and `caught_up`."""
         if not self._ready:
+            self._stalls.check()
             read, self.time = yield from self.ask(self._next_pages)
             self.read_at = yield from now()
             states = (
@@ -101,6 +105,7 @@ class _Changes:
     def _next_pages(self, call: Call) -> Generator[Step, Any, tuple[list[PackedPage], int]]:
         """Return the next pages and the source's time. After an error, the next call resumes from the cursor."""
         consumer, self._consumer = self._consumer, None
+        must_end = self.once or self.reads_all_logs
         if consumer is None:
             timeout_s = self.timeout_s / SLOWNESS_MIN
             consumer = Consumer(
@@ -108,7 +113,7 @@ class _Changes:
                 self.cursor or None,
                 existing=True,
                 timeout=timeout_s,
-                follow=not self.reads_all_logs,
+                follow=not must_end,
                 slowness=self._slowness,
             )
         pages: list[PackedPage] = []
@@ -118,12 +123,14 @@ class _Changes:
         except DynafastError as error:
             if isinstance(error, UnavailableError):  # the link may be too slow for a large value
                 self._slowness = min(SLOWNESS_MAX, 2 * self._slowness)
+                if self.once:
+                    self._stalls.note(consumer, error)
             if not pages:
                 raise
             consumer = None  # apply what has arrived: it may be the last that the source ever sends
         if pages[0].caught_up and self._slowness > SLOWNESS_MIN and not pages[0].states:
             self._slowness, consumer = self._slowness // 2, None
-        if pages[-1].caught_up and self.reads_all_logs:
+        if pages[-1].caught_up and must_end:
             self.reads_all_logs, consumer = False, None
         self._consumer = consumer
         return pages, call._core.time
@@ -179,7 +186,7 @@ class Mirror:
                 return self.count
 
     def _follow(self) -> Job[None]:
-        changes = self._changes = _Changes(self._of_source, self._timeout_s, self._rate, self._role.cursor)
+        changes = self._changes = _Changes(self._of_source, self._timeout_s, self._rate, self._role.cursor, self._once)
         marked_at = yield from now()  # catching up vouches for all writes before this moment
         while True:
             meter = Meter(

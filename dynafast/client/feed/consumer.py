@@ -12,7 +12,7 @@ An iteration passes through the states of `Phase` in order, and skips those that
 docs/internals/feed.md explains why no write is missed.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Hashable
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum, auto
@@ -90,6 +90,9 @@ class Consumer:
         slowness: by how much to multiply *timeout*, and the patience with a silent node, for a slow link.
         logs: if false, only the existing keys are read, and the page behind the last one has caught up.
         local: see `Scan`. It excludes *logs*.
+
+    Attributes:
+        obstacle: see `Place.obstacle`. It is None until the consumer has timed out.
     """
 
     def __init__(
@@ -117,6 +120,7 @@ class Consumer:
             raise BadCursorError(f"the cursor is from the middle of a scan of another prefix: {REMEDY}")
         if self._saved and bool(self._saved.logs) != logs:
             raise BadCursorError("the cursors of state_pages and of the change feed are not interchangeable")
+        self.obstacle: Hashable = None
         self._phase = Phase.CONNECTING
         self._deadline = _Deadline(timeout_s, follow)
         self._requests = Requests(timeout_s, slowness)
@@ -167,6 +171,7 @@ class Consumer:
                 if core.closed:
                     raise NotReachedError("the client is closed")
                 if core.clock() >= self._deadline.at:
+                    self.obstacle = self._place.obstacle()
                     raise self._overdue()
                 self._send(core)
                 now = core.clock()

@@ -7,6 +7,7 @@ were fetched after it was learned.
 *Turns* order these events without a clock: the consumer numbers its polls.
 """
 
+from collections.abc import Hashable
 from dataclasses import dataclass
 from zlib import crc32
 
@@ -149,6 +150,10 @@ class Place:
     def has_caught_up(self, turn: int) -> bool:
         """Whether every write is delivered that was acknowledged before the end of *turn*."""
         return len(self.unread_hosts(turn) | self.losses.keys()) < self.w
+
+    def obstacle(self) -> Hashable:
+        """Return what has to move before the feed can catch up: the scan, and the logs that have reached no head."""
+        return self.scan, frozenset((id, log.position) for id, log in self.logs.items() if not log.fresh)
 
     def unread_hosts(self, turn: int) -> set[str]:
         """Return the hosts with a log that has not been read to a head from after *turn*."""

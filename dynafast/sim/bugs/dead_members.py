@@ -9,7 +9,7 @@ from dynafast.core.requests.home_handover import Handover
 from dynafast.core.transfer.blockers import Blockers
 from dynafast.core.transfer.scheduler import Step, Transfer
 from dynafast.core.transfer.seating import Seating
-from dynafast.sim.bugs.patches import Bug, Function, around, instead, skipped
+from dynafast.sim.bugs.patches import Bug, Function, around, instead, nothing, skipped
 
 
 def _take_from_unreachable(ask: Function, seating: Seating, transfers: list[Transfer]) -> None:
@@ -48,6 +48,12 @@ BUGS = {
         "increment-outlasts-the-loss-of-quorums",
         ("story: the backup is an increment", "backups-work"),
         instead(sources, "_has_quorums", skipped(result=True)),
+    ),
+    "pages-renew-retries": Bug(
+        "backup-gives-up-beside-writes", ("backups-work",), instead(sources.Stalls, "check", nothing)
+    ),
+    "retries-never-renewed": Bug(
+        "backup-outlasts-several-outages", ("story: the backup",), instead(Place, "obstacle", lambda _place: True)
     ),
     "home-ignores-hints": Bug(
         "home-returns-beside-a-dead-member", SIBLINGS, instead(HintReports, "_may_hold_hints", lambda *_: False)

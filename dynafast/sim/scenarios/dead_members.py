@@ -1,13 +1,19 @@
 """Scenarios in which members stay down, up to a whole zone, while the others must continue without them."""
 
+from collections.abc import Iterator
+from functools import partial
+from itertools import count, islice
 from unittest.mock import patch
 
+from dynafast.client.calls import Call
+from dynafast.copies.mirror import BACKLOG_COUNT
+from dynafast.copies.pipeline import ATTEMPTS_COUNT, Progress
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.requests.home_handover import Tenure
 from dynafast.core.transfer.blockers import DOWN_NS
 from dynafast.core.transfer.needs import Needs
-from dynafast.protocol import Op
+from dynafast.protocol import FEED_KEYS_MAX, Op
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import Shown
 from dynafast.sim.faults.operators import enter, told
@@ -16,6 +22,8 @@ from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, expect_outcome, shaped
 from dynafast.sim.workloads.backup import TIMEOUT_S
+from dynafast.sim.workloads.programs import JobProcess, Program, Script, Sleep
+from dynafast.sim.workloads.standby import MirrorProcess
 
 
 def _zone_of(cluster: ScenarioCluster, host: Host) -> list[Host]:
@@ -120,6 +128,86 @@ def increment_outlasts_the_loss_of_quorums(vault: Vault) -> None:
     vault.take_down(*vault.hosts[1:])
     vault.world.after((TIMEOUT_S + NOTICED_S) * SECOND, vault.start, *vault.hosts[1:])
     vault.expect(vault.backup().reason is None, "the backup is an increment")
+    vault.restore()
+
+
+def _lose_quorums(vault: Vault) -> Iterator[bytes]:
+    """Take down two replicas of `KEY`. Return keys that still have a quorum."""
+    vault.take_down(*vault.holders(KEY)[:2])
+    keys = (b"live-%d" % number for number in count())
+    return (key for key in keys if len(vault.holders(key)) >= vault.source.options.w)
+
+
+def _keep_writing(vault: Vault, keys: Iterator[bytes]) -> None:
+    writer = Program(vault.source, "writer")
+
+    def script() -> Script[None]:
+        for key in keys:
+            yield from writer.calling(partial(Call.put, key=key, value=b"value", overwrite=True))
+            yield Sleep(SECOND)
+
+    writer.spawn(script())
+
+
+def _expect_timeout(vault: Vault, process: JobProcess) -> None:
+    error = process.wait("backups-work").error
+    vault.expect("has not advanced" in str(error), f"the command reports the stalled feed, not {error!r}")
+
+
+def _block_the_feed(vault: Vault) -> None:
+    """Log an atomic key that then loses its majority, and behind it many keys that stay readable."""
+    vault.atomic(vault.source, b"value")
+    holder, keys = vault.holders(KEY)[-1], _lose_quorums(vault)
+    for key in islice((key for key in keys if holder in vault.holders(key)), 2 * BACKLOG_COUNT):
+        vault.put(holder, key, b"value")
+
+
+@shaped(nodes=5)
+def backup_gives_up_beside_writes(vault: Vault) -> None:
+    """An increment cannot catch up, since two hosts stay down. New writes must not keep it running."""
+    vault.backup()
+    _keep_writing(vault, _lose_quorums(vault))
+    _expect_timeout(vault, vault.operator.start_backup())
+
+
+@shaped(nodes=5)
+def backup_gives_up_on_an_unreadable_key(vault: Vault) -> None:
+    """Each retry of an increment reads the keys beside an unreadable one again. They must not keep it running."""
+    vault.backup()
+    _block_the_feed(vault)
+    _expect_timeout(vault, vault.operator.start_backup())
+
+
+@shaped(nodes=5)
+def mirror_gives_up_beside_writes(vault: Vault) -> None:
+    """A mirror with `once` cannot catch up, since two hosts stay down. New writes must not keep it running."""
+    vault.mirror()
+    _keep_writing(vault, _lose_quorums(vault))
+    _expect_timeout(vault, MirrorProcess(vault.source, vault.target, once=True))
+
+
+@shaped(nodes=5)
+def mirror_gives_up_on_an_unreadable_key(vault: Vault) -> None:
+    """A mirror with `once` reads the keys beside an unreadable one repeatedly. They must not keep it running."""
+    vault.mirror()
+    _block_the_feed(vault)
+    _expect_timeout(vault, MirrorProcess(vault.source, vault.target, once=True))
+
+
+@shaped(nodes=3)
+def backup_outlasts_several_outages(vault: Vault) -> None:
+    """An increment times out several times, but gets further in between. It must not give up."""
+    vault.backup()
+    vault.fill(10 * FEED_KEYS_MAX)
+    reports: list[Progress] = []
+    process = vault.operator.start_backup(progress=reports.append, rate=FEED_KEYS_MAX)
+    for _ in range(ATTEMPTS_COUNT):
+        reports.clear()
+        vault.as_soon_as(lambda: any(report.keys for report in reports), "the backup saves a page")
+        vault.take_down(*vault.hosts[1:])
+        vault.wait(TIMEOUT_S)
+        vault.start(*vault.hosts[1:])
+    vault.expect(process.wait("backups-work").error is None, f"the backup succeeds: {process.error}")
     vault.restore()
 
 
