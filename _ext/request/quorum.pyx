@@ -60,6 +60,7 @@ cdef class Quorum(NodeOperation):
     ) except -1:
         """Fill in the nodes that a request asks: the partition's holders, and this node as a fallback if it is none."""
         cdef Py_ssize_t partition = table.view.locate(position)
+        cdef int target
         if need > table.view.replicas or primaries > table.view.replicas:
             raise too_many(max(need, primaries), table.view.replicas)
         self.table = table
@@ -88,7 +89,8 @@ cdef class Quorum(NodeOperation):
         if self.view.mine(partition) == 0:
             if self.count == 0:
                 raise UnavailableError("no known node serves the key", {"needed": need, "reachable": 0})
-            self.enter(table.me, self.slots[0].expected, target=0)
+            target = _first_failed(self)
+            self.enter(table.me, self.slots[target].expected, target)
         if max(need, primaries) > self.view.replicas:
             self.span_regions()
         return 0
@@ -538,6 +540,18 @@ cdef bint _has_remote_vote(Quorum quorum, bint pending, bint synced) noexcept:
             if (pending and slot.state == ASKED) or (quorum.counted(i) and (slot.synced or not synced)):
                 return True
     return quorum.remote_hosts == 0
+
+
+cdef int _first_failed(Quorum quorum) noexcept:
+    """Return the slot that a coordinator without a seat stands in for: the first that cannot be asked, or else 0.
+
+    A fallback and its target count as one, so standing in for a holder that responds would waste a vote.
+    """
+    cdef int i
+    for i in range(quorum.count):
+        if quorum.slots[i].state == FAILED:
+            return i
+    return 0
 
 
 cdef Peer _first_unasked(Quorum quorum, tuple peers):

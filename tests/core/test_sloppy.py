@@ -3,6 +3,7 @@
 import itertools
 from typing import Any
 
+import pytest
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
@@ -74,6 +75,20 @@ def test_a_write_is_taken_with_every_replica_of_the_key_dead() -> None:
     assert found[RECEIPT][5] & 4, "no primary answered, and the receipt says so"
     assert client.ask(Op.GET, b"nothing", {})[CODE] == "unavailable" or holders(cluster, b"nothing") != inside
     assert sum(sum(hints(member).values()) for member in outside) >= 2
+
+
+@pytest.mark.parametrize("survivor", range(3))
+def test_a_relay_that_takes_over_stands_in_for_a_replica_that_is_down(survivor) -> None:
+    """The last replica refuses to coordinate, but takes its copy. It must count beside the relay."""
+    cluster = Cluster(4)
+    down, (relay,) = holders(cluster, b"k"), outsiders(cluster, b"k")
+    last = down.pop(survivor)
+    for member in down:
+        cluster.kill(member)
+    last.node.coordinator.draining = True
+    assert pipe(relay).ask(Op.PUT, b"k", b"v", None, W1, {})[0] == Op.WRITTEN
+    assert hints(relay).keys() == {member.node.cluster.own.id for member in down}
+    assert values(pipe(relay).ask(Op.GET, b"k", {})) == [b"v"]
 
 
 def test_a_silent_replica_is_stood_in_for_and_counts_once_with_its_stand_in() -> None:
