@@ -124,3 +124,16 @@ def test_no_peer_is_silent_for_what_only_looks_like_it(fault):
     RedisPipe(second).send(b"SET", KEY, b"v")
     run_ms(cluster, 50 if fault == "short pause" else 450)
     assert silent_at(second) == set()
+
+
+@pytest.mark.parametrize("frozen", [False, True])
+def test_a_far_peer_that_has_served_no_request_yet_is_silent_only_if_it_is_frozen(frozen):
+    cluster = settled(3)
+    home, second, _ = holders(cluster, KEY)
+    cluster.delays[second.name, home.name] = cluster.delays[home.name, second.name] = 50 * MS
+    run_ms(cluster, 5_000)
+    if frozen:
+        pause(cluster, home)
+    RedisPipe(second).send(b"SET", KEY, b"v")
+    run_ms(cluster, 550)
+    assert silent_at(second) == ({home.name} if frozen else set())

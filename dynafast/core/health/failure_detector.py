@@ -141,6 +141,11 @@ class FailureDetector(BackgroundTask):
             if not watch.waits and (now_ns - watch.sent_ns >= ping_ns or outliers.was_late(watch.peer.id)):
                 self._send(watch, now_ns)
 
+    def round_trip_ns(self, peer: Peer) -> int:
+        """Return how long a heartbeat to *peer* usually takes; 0 if none has returned yet."""
+        watch = self._watches.get(peer.id)
+        return 0 if watch is None else watch.mean_ns
+
     def ping_all(self) -> None:
         """Send a heartbeat to every peer that owes no response, whether or not one is due."""
         for watch in self._watches.values():

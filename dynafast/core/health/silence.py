@@ -15,6 +15,7 @@ from dynafast._ext.request.relay import leave_silent
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.health.failure_detector import FailureDetector
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op
 
@@ -51,7 +52,7 @@ class Silence(BackgroundTask):
                 self._check(peer, earlier.get(peer), now_ns)
 
     def _check(self, peer: Peer, check: _Check | None, now_ns: int) -> None:
-        late_ns = int(2 * peer.latency_ns)
+        late_ns = int(2 * (peer.latency_ns or self.runner.component(FailureDetector).round_trip_ns(peer)))
         if check is None or check.owed_ns != peer.owed_ns:
             if now_ns - peer.owed_ns < max(ASK_MIN_NS, late_ns) or not self._may_skip(peer):
                 return
