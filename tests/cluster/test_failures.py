@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -105,12 +106,15 @@ def test_copy_of_a_folder_that_is_started_aside_ends_and_its_node_goes_on(tmp_pa
 
 
 def test_nodes_that_all_come_back_at_new_addresses_find_each_other(tmp_path: Path) -> None:
-    with Cluster(3, folder=tmp_path) as cluster:
+    with Cluster(3, folder=tmp_path) as cluster, contextlib.ExitStack() as old_ports:
         with cluster.client() as client:
             client.put(b"k", b"v", w=3)
         before = cluster.addresses
         for node in cluster.nodes:
             node.stop()
+            held = old_ports.enter_context(socket.socket())  # or the system may hand this port out again
+            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            held.bind(("127.0.0.1", int(node.address.rpartition(":")[2])))
             node.address = ""
         first, *others = cluster.nodes
         first.start()
