@@ -24,7 +24,7 @@ RETIRED = [
     (r"rooms?", "layer, budget, free space", 139),
     (r"withdr[ae]wn?s?", "revoke", 51),
     (r"fencing numbers?", "fencing token", 1),
-    (r"stor(y|ies)", "scenario", 184),
+    (r"stor(y|ies)", "scenario", 183),
     (r"broken rules?", "injected bug", 6),
     (r"live page", "dashboard", 4),
     (r"c[ao]mes? to rest", "converge", 12),

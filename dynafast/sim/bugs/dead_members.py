@@ -28,6 +28,7 @@ def _most_logs_are_read(place: Place, turn: int) -> bool:
 
 
 SIBLINGS = ("story: the second update",)
+BACKUP = "story: the backup"
 BUGS = {
     "seat-from-unreachable": Bug(
         "replacement-beside-an-owner-that-returns",
@@ -41,19 +42,19 @@ BUGS = {
     ),
     "increment-without-a-zone": Bug(
         "backups-while-a-zone-is-down",
-        ("story: the backup admits",),
+        (f"{BACKUP} admits",),
         instead(Place, "has_caught_up", _most_logs_are_read),
     ),
     "full-backup-without-quorums": Bug(
         "increment-outlasts-the-loss-of-quorums",
-        ("story: the backup is an increment", "backups-work"),
+        (f"{BACKUP} is an increment", "backups-work"),
         instead(sources, "_has_quorums", skipped(result=True)),
     ),
     "pages-renew-retries": Bug(
         "backup-gives-up-beside-writes", ("backups-work",), instead(sources.Stalls, "check", nothing)
     ),
     "retries-never-renewed": Bug(
-        "backup-outlasts-several-outages", ("story: the backup",), instead(Place, "obstacle", lambda _place: True)
+        "backup-outlasts-several-outages", (f"{BACKUP} succeeds",), instead(Place, "obstacle", lambda _place: True)
     ),
     "home-ignores-hints": Bug(
         "home-returns-beside-a-dead-member", SIBLINGS, instead(HintReports, "_may_hold_hints", lambda *_: False)

@@ -16,11 +16,11 @@ from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
 from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.standby import Pair, stalled
-from dynafast.sim.workloads.standby import mirror_once
+from dynafast.sim.workloads.standby import MirrorProcess, mirror_once
 
 
 def _recopy(pair: Pair, write: Callable[[], Job[object]]) -> None:
-    """Delete a mirrored key within a gap, and run a mirror. *write* happens as that begins to sweep."""
+    """Delete a mirrored key within a gap, and mirror until the copy is complete. *write* precedes the sweep."""
 
     def after_a_write(*given: Any) -> Job[None]:
         yield from write()
@@ -32,7 +32,10 @@ def _recopy(pair: Pair, write: Callable[[], Job[object]]) -> None:
     pair.wait(1)
     pair.open_gap()
     with patch.object(mirror, "sweep", after_a_write):
-        pair.mirror()
+        process = MirrorProcess(pair.source, pair.target)  # with `once`, it would wait for all logs anyway
+        pair.as_soon_as(lambda: "the full copy is complete" in process.said, "the mirror completes its copy")
+        process.kill()
+    pair.compare()
 
 
 def key_returns_during_the_sweep(pair: Pair) -> None:
