@@ -5,13 +5,13 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 import pytest
 
-SECONDS = 0.08  # time to measure each side in each turn
 HERE = Path(__file__).parent
 
-# The results of pytest-benchmark: case -> side -> for each turn, the median seconds of one call.
+# The results of pytest-benchmark: case -> side -> for each turn, the seconds of one call.
 Times = Mapping[str, Mapping[str, Sequence[float]]]
 
 
@@ -30,7 +30,6 @@ def run(arguments: list[str]) -> int:
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "found.json"
         options += ["--benchmark-enable", "--benchmark-quiet", f"--benchmark-json={path}", "--benchmark-disable-gc"]
-        options += [f"--benchmark-max-time={SECONDS}", "--benchmark-min-rounds=10", "--benchmark-warmup=off"]
         # Measure processor time: on a busy machine, the slower side would be interrupted more often.
         options += ["--benchmark-timer=time.thread_time"]
         status = int(pytest.main(options))
@@ -43,12 +42,11 @@ def run(arguments: list[str]) -> int:
     return int(status)
 
 
-def _times(found: dict[str, list[dict[str, dict[str, str | float]]]]) -> Times:
-    times: dict[str, dict[str, list[float]]] = {}
-    for row in found["benchmarks"]:
-        sides = times.setdefault(str(row["extra_info"]["name"]), {"ours": [], "baseline": []})
-        sides[str(row["extra_info"]["side"])].append(float(row["stats"]["median"]))
-    return times
+def _times(found: Mapping[str, Any]) -> Times:
+    return {
+        row["extra_info"]["name"]: {"ours": row["stats"]["data"], "baseline": row["extra_info"]["baseline"]}
+        for row in found["benchmarks"]
+    }
 
 
 def _ratio(sides: Mapping[str, Sequence[float]]) -> float:

@@ -1,5 +1,6 @@
 """Runs the micro benchmarks with pytest-benchmark. Each case is verified first, and then its two sides run in turns."""
 
+import time
 from collections.abc import Iterator
 from functools import cache
 from typing import Any
@@ -9,7 +10,7 @@ import pytest
 from bench.micro import codec, merkle, node, record, ring, store
 from bench.micro.case import Case
 
-TURNS = 5  # of ours, baseline, ours, ...: if the machine is slow for a while, both sides are
+TURNS = 200
 
 ROOMS = (ring, record, merkle, codec, node, store)
 CASES = {case.name: case for room in ROOMS for case in room.cases()}
@@ -30,11 +31,22 @@ def verified(name: str) -> Case:
     return case
 
 
-@pytest.mark.parametrize("side", ["ours", "baseline"])
-@pytest.mark.parametrize("turn", range(TURNS))
 @pytest.mark.parametrize("name", CASES)
-def test_micro(benchmark: Any, name: str, turn: int, side: str) -> None:
-    """Time one side of a case. `bench.micro.run` makes a table of the results."""
+def test_micro(benchmark: Any, name: str) -> None:
+    """Time both sides of a case. `bench.micro.run` makes a table of the results.
+
+    A shared processor changes its speed several times a second. So each timed call of ours follows one of the baseline
+    at once. Before each timed call, an untimed one warms the caches.
+    """
     case = verified(name)
-    benchmark.extra_info.update(name=name, side=side, turn=turn)
-    benchmark(case.ours if side == "ours" else case.baseline)
+    baseline: list[float] = []
+
+    def time_baseline() -> None:
+        case.baseline()
+        start = time.thread_time()
+        case.baseline()
+        baseline.append(time.thread_time() - start)
+        case.ours()
+
+    benchmark.pedantic(case.ours, setup=time_baseline, rounds=TURNS)
+    benchmark.extra_info.update(name=name, baseline=baseline)
