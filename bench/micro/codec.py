@@ -1,4 +1,8 @@
-"""CBOR and frames, compared with cbor2, whose functions are compiled too."""
+"""CBOR and frames, compared with cbor2, whose functions are compiled too.
+
+The speed of cbor2 differs several times over between its releases, so the extra ``bench`` pins it. If you change that
+version, measure the floors again.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -20,14 +24,16 @@ MESSAGES: dict[str, list[Any]] = {
     "PUT": [3, 4711, _KEY, _VALUE, _CONTEXT, _WRITE_ID, _OPTIONS],
     "FOUND": [9, 4711, [[_ACTOR, 7, _TIME, _WRITE_ID, _VALUE]], _CONTEXT, [2, 2, 2, 0, 0, 0], _TIME],
 }
+LOADS_FLOORS = {"GET": 4, "PUT": 3.7, "FOUND": 1.6}
 
 
 def cases() -> list[Case]:
     """Return the cases: encode and decode the three most frequent messages, and split a stream into frames."""
     found = []
     for name, message in MESSAGES.items():
-        found.append(_repeated(f"codec dumps {name}", dumps, cbor2.dumps, message, oracle.dumps(message), floor=3))
-        found.append(_repeated(f"codec loads {name}", loads, cbor2.loads, oracle.dumps(message), message, floor=2.3))
+        data = oracle.dumps(message)
+        found.append(_repeated(f"codec dumps {name}", dumps, cbor2.dumps, message, data, floor=2.6))
+        found.append(_repeated(f"codec loads {name}", loads, cbor2.loads, data, message, floor=LOADS_FLOORS[name]))
     return [*found, _stream()]
 
 
