@@ -174,6 +174,7 @@ def mirror(
         once: end when the standby has every write that was acknowledged before the call.
         rate: copy at most so many keys per second; None: no limit.
         timeout: seconds without progress after which it gives up at the start, or with *once*. Otherwise it waits.
+            With *once*, a stuck feed gets three waits. The first is this long, and each further one twice as long.
         progress: is called with a `Progress` after each page of a full copy, in the calling thread.
         lag: is called about once a second with the standby's lag in seconds, likewise.
 
