@@ -2,13 +2,11 @@
 
 import time
 from collections.abc import Iterator
-from functools import cache
 from typing import Any
 
 import pytest
 
 from bench.micro import codec, merkle, node, record, ring, store
-from bench.micro.case import Case
 
 TURNS = 200
 
@@ -23,22 +21,15 @@ def _databases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     store.databases.close()
 
 
-@cache
-def verified(name: str) -> Case:
-    """Return a case, after its two sides were compared with the oracle once."""
-    case = CASES[name]
-    case.verify()
-    return case
-
-
 @pytest.mark.parametrize("name", CASES)
 def test_micro(benchmark: Any, name: str) -> None:
     """Time both sides of a case. `bench.micro.run` makes a table of the results.
 
-    A shared processor changes its speed several times a second. So each timed call of ours follows one of the baseline
+    A shared processor can change its speed at any moment. So each timed call of ours follows one of the baseline
     at once. Before each timed call, an untimed one warms the caches.
     """
-    case = verified(name)
+    case = CASES[name]
+    case.verify()
     baseline: list[float] = []
 
     def time_baseline() -> None:
