@@ -81,7 +81,7 @@ _TASKS = {
         "demote": "standby",
     },
     "Maintain": {"upgrade": "upgrade", "compact": "compact", "reset-clock": "clock"},
-    "Try it out": {"demo": "dynafast.demo.command", "bench": "bench", "sim": "sim"},
+    "Try it out": {"dev": "dev", "demo": "dynafast.demo.command", "bench": "bench", "sim": "sim"},
 }
 _COMMANDS = {name: module for commands in _TASKS.values() for name, module in commands.items()}
 _COMMANDS["worker"] = "worker"  # hidden from users: `serve --workers` starts it

@@ -1,4 +1,4 @@
-"""A real cluster for your own tests: node processes on this machine, with their data in a temporary folder.
+"""A real cluster for your own tests: node processes on this machine, with their data in a temporary directory.
 
     from dynafast.testing import Cluster
 

@@ -378,13 +378,20 @@ class Cluster:
                 self.tell_reaper(f"+{self._network.process.pid}\n")
         if self._keys:
             self.make_keys()
-        self._new_node(self._creation).start()
-        others = [self._new_node(()) for _ in range(self._size - 1)]
-        for node in others:
-            node.launch()
-        for node in others:
-            node.await_ready()
+        self._start_servers()
         self.wait_until_up()
+
+    def _start_servers(self) -> None:
+        self._new_node(self._creation).start()
+        self._start_together(self._size - 1)
+
+    def _start_together(self, count: int) -> None:
+        """Start so many more nodes at the same time, and return when they are ready."""
+        nodes = [self._new_node(()) for _ in range(count)]
+        for node in nodes:
+            node.launch()
+        for node in nodes:
+            node.await_ready()
 
     def _new_node(self, options: Sequence[str], replace: str | None = None) -> Node:
         self._count += 1

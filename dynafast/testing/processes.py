@@ -1,9 +1,9 @@
 """The processes of a test cluster: nodes, gateways, and the reaper.
 
-All processes and folders are removed at the end, even if the test process is killed. For that, a small extra process,
-the reaper, reads from a pipe that the test process holds. When the test process dies, the pipe closes, and the reaper
-kills the nodes and removes the folder. (Linux can also send a signal to a child whose parent dies. But that signal is
-sent as soon as the thread ends that started the child.)
+All processes and directories are removed at the end, even if the test process is killed. For that, a small extra
+process, the reaper, reads from a pipe that the test process holds. When the test process dies, the pipe closes, and the
+reaper kills the nodes and removes the directory. (Linux can also send a signal to a child whose parent dies. But that
+signal is sent as soon as the thread ends that started the child.)
 """
 
 import contextlib
@@ -62,6 +62,7 @@ class Server:
         self.address = ""
         self._cluster = cluster
         self.options = tuple(options)
+        self._first_port = 0  # any free port
         self._signalled = False
         self._variables: dict[str, str] = {}  # of its environment
         self._process: subprocess.Popen[bytes] | None = None
@@ -110,7 +111,7 @@ class Server:
         self.folder.mkdir(parents=True, exist_ok=True)
         with (self.folder / "log").open("ab") as log, interrupt_waits():
             self._process = subprocess.Popen(  # noqa: S603 - the command of dynafast
-                [*self._command(), "--listen", self.address or "127.0.0.1:0", *self.options],
+                [*self._command(), "--listen", self.address or f"127.0.0.1:{self._first_port}", *self.options],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,

@@ -1,0 +1,152 @@
+"""``dynafast dev`` with real processes, always on free ports."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import boto3
+import pytest
+import redis
+
+from dynafast.address import parse_address
+from dynafast.errors import ConfigError
+from dynafast.testing import dev as library
+from dynafast.testing.dev import DevCluster, Ports
+from tests.cluster.load import eventually
+
+
+class Running:
+    """A process of ``dynafast dev`` that is ready. *rows* has the first word behind each name that it has printed."""
+
+    def __init__(self, process):
+        self.process = process
+        self.said = ""
+        while not (line := process.stdout.readline()).startswith("ready "):
+            assert line, process.stderr.read()
+            self.said += line
+        self.rows = dict(line.split()[:2] for line in self.said.partition("\n\n")[0].splitlines())
+        self.at = self.said.partition("export DYNAFAST_AT=")[2].split()[0]
+
+    def children(self):
+        pid = self.process.pid
+        return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+    def end(self, number):
+        """Send a signal, and return the exit status once all children are gone."""
+        children = self.children()
+        self.process.send_signal(number)
+        status = self.process.wait(60)
+        eventually(lambda: not any(map(is_running, children)), "the children have ended")
+        return status
+
+
+def is_running(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
+    except OSError:
+        return False
+
+
+@contextmanager
+def dev(*options):
+    with subprocess.Popen(
+        [sys.executable, "-m", "dynafast", "dev", "--free-ports", *options],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+    ) as process:
+        try:
+            yield Running(process)
+        finally:
+            process.kill()
+
+
+def fetch(url):
+    with build_opener(ProxyHandler({})).open(url, timeout=30) as response:
+        return response.read()
+
+
+def test_a_write_outlives_a_killed_node_and_ctrl_c_leaves_nothing(run, monkeypatch):
+    with dev() as cluster:
+        monkeypatch.setenv("DYNAFAST_AT", cluster.at)
+        assert list(cluster.rows) == ["n1", "n2", "n3", "dashboard", "Redis", "DynamoDB", "data"]
+        assert all("127.0.0.1:" in text for name, text in cluster.rows.items() if name != "data")
+        assert run("put", "cart", "milk").status == 0
+        count = len(cluster.children())
+        assert run("dev", "kill", "n1").out == b"n1 is dead\n"
+        assert len(cluster.children()) == count - 1
+        assert run("get", "cart").out == b"milk"
+        assert run("dev", "start", "n1").out == b"n1 is running\n"
+
+        # The Redis port is back at the same address.
+        with redis.Redis(*parse_address(cluster.rows["Redis"])) as client:
+            assert client.ping()
+        assert fetch(f"{cluster.rows['dashboard']}/keys/cart") == b"milk"
+        keys = {"aws_access_key_id": "unused", "aws_secret_access_key": "unused"}
+        with closing(boto3.client("dynamodb", "us-east-1", endpoint_url=cluster.rows["DynamoDB"], **keys)) as gateway:
+            assert gateway.list_tables()["TableNames"] == []
+
+        wrong = run("dev", "kill", "n2", "n9")
+        assert (wrong.status, wrong.err) == (2, "dynafast: 'n9' is not part of this cluster: choose from n1, n2, n3\n")
+        assert run("dev", "freeze", "n3").out == b"n3 is frozen\n"
+        assert run("status", "--at", cluster.rows["n3"], "--timeout", "0.3").status == 6
+        assert cluster.end(signal.SIGINT) == 0
+        assert cluster.process.stderr.read() == ""
+        assert not os.path.exists(cluster.rows["data"])
+    gone = run("dev", "kill", "n2")
+    assert gone.status == 6
+    assert "no dynafast dev responds" in gone.err
+
+
+def test_a_data_directory_keeps_the_data_and_the_shape(run, tmp_path):
+    data = str(tmp_path / "data")
+    with dev("--data", data, "--regions", "eu,us", "--nodes", "2") as cluster:
+        assert cluster.at == cluster.rows["n1"], "a client belongs to one region"
+        assert run("put", "cart", "milk", "--at", cluster.at).status == 0
+        assert "another dynafast dev is using" in run("dev", "--free-ports", "--data", data).err
+        assert run("dev", "freeze", "us", "--at", cluster.at).out == b"n2 is frozen\n"
+        assert cluster.end(signal.SIGTERM) == 0
+    with dev("--data", data) as cluster:
+        assert [name for name in cluster.rows if name.startswith("n")] == ["n1", "n2"]
+        assert run("get", "cart", "--at", cluster.at).out == b"milk"
+        assert cluster.end(signal.SIGKILL) == -signal.SIGKILL
+    assert "has 2 nodes" in run("dev", "--free-ports", "--data", data, "--nodes", "1").err
+    assert "has the regions eu,us" in run("dev", "--free-ports", "--data", data, "--regions", "a,b").err
+
+
+def test_a_taken_port_is_replaced_and_missing_extras_are_left_out(monkeypatch):
+    monkeypatch.setattr(library, "find_spec", lambda _: None)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            ports = Ports(first_node=free.getsockname()[1], redis=taken.getsockname()[1])
+        with DevCluster(1, [], None, ports) as cluster:
+            assert cluster.taken_ports == [ports.redis]
+            assert cluster.addresses == [f"127.0.0.1:{ports.first_node}"]
+            assert parse_address(cluster.nodes[0].redis).port != ports.redis
+            assert cluster.servers == cluster.nodes
+
+
+def test_a_directory_with_other_files_is_refused(tmp_path):
+    (tmp_path / "notes.txt").touch()
+    with pytest.raises(ConfigError, match="choose a new or empty one"):
+        DevCluster(None, [], tmp_path, Ports())
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        (["--regions", "eu"], "such as eu,us"),
+        (["--regions", "eu,us", "--nodes", "1"], "each region needs a node"),
+        (["--nodes", "2", "kill", "n1"], "finds one by --at"),
+    ],
+)
+def test_a_wrong_shape_is_refused(run, words, advice):
+    done = run("dev", "--free-ports", *words)
+    assert done.status == 2
+    assert advice in done.err
