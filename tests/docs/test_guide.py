@@ -105,6 +105,6 @@ def test_backups_are_made_listed_and_pruned(tmp_path: Path) -> None:
 def test_workers_start_as_one_service(tmp_path: Path) -> None:
     here = {"127.0.0.1:7421": "127.0.0.1:0 --name m1", "--workers auto": "--workers 2"}
     with Typist(tmp_path, here) as reader:
-        (ready,) = reader.follow("docs/operations/workers.md", {}).values()
-        assert "ready m1" in ready
+        (command,) = [text for text, _ in examples("docs/operations/deployment.md") if "--workers" in text]
+        assert "ready m1" in reader.type(command)
         reader.type("kill %1; wait")

@@ -63,8 +63,9 @@ def test_membership(tmp_path):
         for name in ("m1", "m2", "m3"):
             machines.serve(f"dynafast serve --workers 2 --name {name}")
         before = filled(machines)
-        for command in Page("monitoring.md").unused:
-            machines.run(command)
+        monitoring = Page("monitoring.md")
+        for part in ("dynafast status", "dynafast check"):
+            machines.run(monitoring.command(part))
         for procedure in (replace_a_machine, replace_a_worker, add, rebalance, cancel, decommission, remove):
             with under_load(machines, procedure.__name__):
                 procedure(machines, page)

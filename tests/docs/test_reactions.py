@@ -1,4 +1,4 @@
-"""Each row of docs/operations/reactions.md links to a test in which its reaction must not fire."""
+"""Each row of docs/internals/reactions.md links to a test in which its reaction must not fire."""
 
 import re
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.docs.document import ROOT
 
-ROWS = re.findall(r"^\| (.+?) \|.*\| (.*) \|$", (ROOT / "docs/operations/reactions.md").read_text("utf-8"), re.M)[1:]
+ROWS = re.findall(r"^\| (.+?) \|.*\| (.*) \|$", (ROOT / "docs/internals/reactions.md").read_text("utf-8"), re.M)[1:]
 
 
 @pytest.mark.parametrize(("reaction", "harmless"), ROWS, ids=[reaction for reaction, _ in ROWS])

@@ -38,7 +38,7 @@ class Example(NamedTuple):
 
 
 def examples(page: str) -> list[Example]:
-    """Return the commands and programs of a page, such as ``docs/operations/dashboard.md``, in their order."""
+    """Return the commands and programs of a page, such as ``docs/operations/monitoring.md``, in their order."""
     found = []
     for match in _EXAMPLE.finditer((ROOT / page).read_text(encoding="utf-8")):
         if match["kind"] == "python":

@@ -599,6 +599,7 @@ def test_the_manual_works_as_typed(cluster, tmp_path):
     places = {f"127.0.0.1:{port}": cluster.addresses[0] for port in (7411, 7412, 7413)}
     with Typist(tmp_path, places) as reader:
         reader.follow("docs/guide/sessions.md", {"pip": SKIP, "gunicorn": SKIP, "python manage.py": SKIP})
+        reader.follow("docs/reference/sessions.md", {})
     written = runpy.run_path(tmp_path / "settings.py")
     assert written["SESSION_ENGINE"] == SessionStore.__module__
     with sites.django_site(**written["DYNAFAST"]) as site:

@@ -165,8 +165,10 @@ def test_wheel_in_empty_environment_imports_every_module_and_runs(home: Path, tm
 @pytest.mark.parametrize("tls", [False, True])
 def test_wheel_runs_the_guide_to_benchmarks(home: Path, tmp_path: Path, *, tls: bool) -> None:
     """The loads are shortened and the limits raised, so that the machine's speed does not matter."""
-    guide = re.sub(r"p99\.9=\d+ms", "p90=60s", (ROOT / "docs/guide/benchmarks.md").read_text(encoding="utf-8"))
-    commands, test = re.findall(r"(?s)```\w+\n(.*?)```", guide)
+    guide = re.sub(r"p99\.9=\d+ms", "p90=60s", (ROOT / "docs/guide/testing.md").read_text(encoding="utf-8"))
+    blocks = re.findall(r"(?s)```\w+\n(.*?)```", guide)
+    (commands,) = [block for block in blocks if block.startswith("dynafast bench")]
+    (test,) = [block for block in blocks if "when_a_node_dies" in block]
     light = ["--records=50", "--seconds=0.2", "--warmup=0", "--rate=100"]
     with Cluster(1, keys=tls) as cluster:
         at, temporary = cluster.addresses[0], "--nodes=1"

@@ -32,6 +32,7 @@ from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.world import SECOND
 
 GUARANTEES = "guide/guarantees.md"
+RARE_CASES = "reference/consistency.md"
 FEED = "reference/feed-guarantees.md"
 GATEWAY = "reference/dynamodb-guarantees.md"
 
@@ -71,26 +72,35 @@ class Excuse(Enum):
         "crossed writes can be lost or come back, a get during an overwrite can show the old value beside the new one",
         "operations/upgrade.md",
     )
-    OVERTAKEN = "A node may refuse a write as late if a later one has overtaken it, and either is an overwrite."
-    DISJOINT_QUORUMS = "If the quorums of two writes do not overlap, their timestamps decide which is later."
-    CLOCK_ERROR = "Writes that are closer together than the error of those clocks can win in either order."
-    FORGOTTEN_WINNER = "Nodes forget a key once all that they know of it has expired."
+    OVERTAKEN = (
+        "A node may refuse a write as late if a later one has overtaken it, and either is an overwrite.",
+        RARE_CASES,
+    )
+    DISJOINT_QUORUMS = (
+        "If the quorums of two writes do not overlap, their timestamps decide which is later.",
+        RARE_CASES,
+    )
+    CLOCK_ERROR = "Writes that are closer together than the error of those clocks can win in either order.", RARE_CASES
+    FORGOTTEN_WINNER = "Nodes forget a key once all that they know of it has expired.", RARE_CASES
     DELETE_BEFORE_DOUBT = (
         "A delete before that is kept only until the deleted value's TTL is over, and is not written at all if it finds"
-        " nothing."
+        " nothing.",
+        RARE_CASES,
     )
     RETRIED_OVERWRITE = (
         "A retry keeps its timestamp, so A wins. If A's timestamp is more than a minute ahead, B fails as uncertain"
-        " instead."
+        " instead.",
+        RARE_CASES,
     )
     # Errors and retries
     STALLED_RESPONSE = "A node responds to every request within its timeout, unless the node or its link is stalled."
     # Deletes and expiry
     COLLECTED = "There is no deadline for repairs, because a deletion is forgotten only when every member agrees."
     STRANDED_RETRY = (
-        "A key remembers only its last four replaced writes. So when the node reconnects, A reappears as a sibling."
+        "A key remembers only its last four replaced writes. So when the node reconnects, A reappears as a sibling.",
+        RARE_CASES,
     )
-    RESTORED_DIRECTORY = "A restored data directory that goes undetected can bring back a key."
+    RESTORED_DIRECTORY = "A restored data directory that goes undetected can bring back a key.", RARE_CASES
     EXPIRED = "No node returns a value after it has expired"
     SHIFTED_EXPIRY = "A few clock faults can still shorten or lengthen a TTL."
     # The change feed and the gateway

@@ -1,4 +1,4 @@
-"""Judges a history by docs/guide/guarantees.md. It knows nothing of dots, ranks or nodes.
+"""Judges a history by docs/guide/guarantees.md and its rare cases. It knows nothing of dots, ranks or nodes.
 
 A read *reflects* some of the writes: at least those that it shows, those that it must see, and all that these had seen.
 One overwrite among them is the *winner*, unless there is none. The read must show exactly the values that do not come
