@@ -151,8 +151,8 @@ def one_way(sim: SimulatedCluster, rng: Random) -> str:
     return f"{source} to {target}"
 
 
-def block(sim: SimulatedCluster, rng: Random, pairs: list[tuple[str, str]]) -> None:
-    """Let nothing flow from the first place of each pair to the second, for a while."""
+def block(sim: SimulatedCluster, rng: Random, pairs: list[tuple[str, str]], more_ns: int = 0) -> None:
+    """Let nothing flow from the first place of each pair to the second, for a while and *more_ns*."""
     for pair in pairs:
         sim.network.block(*pair)
 
@@ -160,7 +160,7 @@ def block(sim: SimulatedCluster, rng: Random, pairs: list[tuple[str, str]]) -> N
         for pair in pairs:
             sim.network.unblock(*pair)
 
-    sim.heal_later(a_while(rng), undo)
+    sim.heal_later(more_ns + a_while(rng), undo)
 
 
 # ---- machines

@@ -1,4 +1,4 @@
-"""The faults of a cluster with regions: one region is cut off, or is lost and rebuilt as the manual says."""
+"""The faults of a cluster with regions: one region is cut off, restarts, or is lost and rebuilt as the manual says."""
 
 from functools import partial
 from random import Random
@@ -11,11 +11,14 @@ from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, told
 from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
-from dynafast.sim.machines.world import MS
+from dynafast.sim.machines.world import MS, SECOND
 
 DRAIN_NS = 200 * MS  # between two looks whether the writes of a region have left it
 DRAIN_LOOKS = 15
 ONE_WAY = 0.25  # share of the cuts
+RESTARTS_APART = 0.7  # share of the restarts that find the other regions out of reach
+DOWN_NS = 20 * SECOND  # how long a restarting region may be down, which is longer than other faults last
+APART_NS = 8 * SECOND  # how long it then serves alone, at least
 
 
 def _a_region(sim: SimulatedCluster, rng: Random) -> tuple[list[Host], list[Host]]:
@@ -93,3 +96,23 @@ def _remove(sim: SimulatedCluster, rng: Random, dead: list[Host], count: int) ->
         OperatorRequest(sim, rng.choice(sim.running), Op.REMOVE, [dead[count].name, True], done)
     else:
         done(None)
+
+
+@fault("regions", Frequency.ONLY_NAMED)
+def restart_region(sim: SimulatedCluster, rng: Random) -> str:
+    """Stop all machines of a region, and start them again later. Mostly the link to the others returns after them."""
+    inside, outside = _a_region(sim, rng)
+    assume(not sim.changing and all(host.awake for host in inside))
+    down_ns = rng.randrange(DOWN_NS)
+    is_apart = rng.random() < RESTARTS_APART
+    loses_power = all(map(Budget(sim, together=inside).allows_lost_tail, inside))
+    for host in inside:
+        if loses_power:
+            sim.cut_power(host)
+        else:
+            host.kill()
+        sim.heal_later(down_ns + rng.randrange(SECOND), partial(sim.restart, host))
+    if is_apart:
+        pairs = [(one.name, other.name) for one in inside for other in outside]
+        block(sim, rng, pairs + [pair[::-1] for pair in pairs], more_ns=down_ns + APART_NS)
+    return f"{inside[0].zone} after {down_ns // MS} ms{', cut off' * is_apart}"
