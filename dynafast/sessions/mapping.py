@@ -160,7 +160,7 @@ class SessionDict(dict[str, Any]):
         return bool(values)
 
     def _may_hide_a_login(self) -> bool:
-        return self._loaded.in_doubt or self._loaded.state is State.REPLACED or self._undecodable
+        return self._loaded._may_exist_unseen or self._loaded.state is State.REPLACED or self._undecodable
 
     def _as_loaded(self) -> dict[str, Any]:
         if self._loaded.data is not None and not self._undecodable:

@@ -11,7 +11,8 @@ from dynafast._ext.client.exchange import Batch, Exchange
 from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import to_ms
 from dynafast.client.calls import Call, Step
-from dynafast.client.calls.keys import MAY_BE_SPLIT, can_touch
+from dynafast.client.calls.keys import can_touch
+from dynafast.client.calls.misses import Miss, miss_in
 from dynafast.client.results import GetResult, PutResult
 from dynafast.errors import RefusedError, RequestError, UnavailableError, WriteUncertainError
 from dynafast.protocol import Op
@@ -31,14 +32,14 @@ class Record(NamedTuple):
         context: for the put that is to replace them.
         expires_ms: when the winner expires.
         touchable: the stored bytes, if their expiry can be changed without writing a new version.
-        absent: the read proves that no node has a value.
+        miss: what it means that the read has found nothing; None if it has found something, or there was no read.
     """
 
     value: Save | Marker | None = None
     context: bytes | None = None
     expires_ms: int = 0
     touchable: bytes | None = None
-    absent: bool = False
+    miss: Miss | None = None
 
 
 class Records:
@@ -53,10 +54,10 @@ class Records:
             yield from self._call.ring(None, at=None)
         return to_ms(self._core.time)
 
-    def is_healthy(self, key: bytes) -> Steps[bool]:
-        """Whether all nodes are in contact. A node says so only after a miss, so this reads an unused key."""
+    def sees_all_writes(self, key: bytes) -> Steps[bool]:
+        """Whether a read shows every acknowledged write. Only a miss tells, so this reads an unused key."""
         try:
-            return _proves_absence((yield from self._call.get(key + b"?")))
+            return _miss_of((yield from self._call.get(key + b"?"))) is Miss.PROVEN
         except UnavailableError:
             return False
 
@@ -67,10 +68,11 @@ class Records:
             found = yield from self._call.get(key)
         if found:
             return _resolved([found])
-        if _proves_absence(found):
-            return Record(absent=True)
+        miss = _miss_of(found)
+        if miss is not Miss.HIDDEN:
+            return Record(miss=miss)
         copies = yield from self._ask_each_replica(key)
-        return _resolved(copies) if copies else Record()
+        return _resolved(copies) if copies else Record(miss=miss)
 
     def _ask_each_replica(self, key: bytes) -> Steps[list[GetResult]]:
         """Return what single replicas have. Two that have just come back form a quorum, but know no new session."""
@@ -153,5 +155,8 @@ def _last_expiry_ms(found: GetResult) -> int:
     return max((to_ms(version.end) for version in found.versions), default=0)
 
 
-def _proves_absence(found: GetResult) -> bool:
-    return not (found.degraded or found.receipt.sloppy or found._flags() & MAY_BE_SPLIT)
+def _miss_of(found: GetResult) -> Miss:
+    # Before data format 4, nodes set no flag for an outage.
+    if found.degraded or found.receipt.sloppy:
+        return Miss.HIDDEN
+    return miss_in(found._flags())

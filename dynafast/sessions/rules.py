@@ -14,6 +14,10 @@ During an outage, a read can miss a session that exists. The visitor then keeps 
 meanwhile, such as a CSRF token, that goes to a *stand-in*: a new session that yields to the original once that is
 found. A login or a logout ends both.
 
+With regions, no miss proves that a session does not exist, so every marker lasts until the deadline. But an expired
+cookie must not count as hidden permanently. So an id says by when its session will have reached all regions. Until
+then a miss is treated as in an outage.
+
 May not: touch a socket, a clock or a random source; wait.
 """
 
@@ -24,14 +28,24 @@ from hashlib import blake2b
 
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
+from dynafast.client.calls.misses import Miss
 from dynafast.errors import DynafastError, UnavailableError
 from dynafast.limits import TIMEOUT_MAX_MS
-from dynafast.sessions.ids import ID_SIZE, STAND_IN_SECRET_SIZE, is_id, original_id, stand_in_id
+from dynafast.sessions.ids import (
+    ID_SIZE,
+    STAND_IN_SECRET_SIZE,
+    dated_id,
+    is_dated_within,
+    is_id,
+    original_id,
+    stand_in_id,
+)
 from dynafast.sessions.records import Record, Records, Steps
 from dynafast.sessions.values import Marker, Save, same_change
 
 MARKER_MARGIN_MS = 3_600_000  # a marker outlives the saves by this much, which covers delays and clock errors
 REPLACED_MS = 10_000  # for so long after an id has changed, requests with the old one may still arrive
+ARRIVAL_MS = 10_000  # by then, a write has reached all regions, or the nodes have noticed an outage
 STAND_INS_MAX_COUNT = 3  # a stored stand-in that names its `Save.original` can itself have a stand-in
 SUCCESSORS_MAX_COUNT = 32  # that one logout ends
 LOGOUT = Marker(logout=True, replaced_ms=0)
@@ -52,7 +66,7 @@ class State(Enum):
     Attributes:
         LIVE: it exists.
         MISSING: it has expired, or has never existed.
-        UNKNOWN: it was not found, but an unreachable node may have it. Keep the cookie.
+        UNKNOWN: it was not found, but an unreachable node or another region may have it. Keep the cookie.
         ENDED: a logout or a change of its id has ended it.
         REPLACED: its id was changed a moment ago. Keep the cookie, since the browser may have the new one by now.
     """
@@ -91,6 +105,11 @@ class Session:
         return self.state is State.UNKNOWN or self._hidden is not None
 
     @property
+    def _may_exist_unseen(self) -> bool:
+        """Whether a logout has something to end although nothing was found, such as a renewal in another region."""
+        return self.in_doubt or self._record.miss is Miss.ELSEWHERE
+
+    @property
     def _save(self) -> Save | None:
         return self._record.value if isinstance(self._record.value, Save) else None
 
@@ -125,13 +144,13 @@ class Rules:
             return replace(session, state=State.LIVE if session._save else State.UNKNOWN, _hidden=hidden)
         return session if original.state is State.MISSING else original
 
-    def _read(self, id: str | None) -> Steps[Session]:
+    def _read(self, id: str) -> Steps[Session]:
         record = yield from self._records.read(self.key(id))
         value, now_ms = record.value, to_ms(self._core.time)
         if isinstance(value, Save):
             return Session(id, State.LIVE, _idle_ms(value, record.expires_ms, now_ms) / 1000, record)
         if value is None:
-            state = State.MISSING if record.absent else State.UNKNOWN
+            state = State.UNKNOWN if _may_turn_up(id, record.miss, now_ms) else State.MISSING
         else:
             state = State.REPLACED if now_ms < value.replaced_ms + REPLACED_MS else State.ENDED
         return Session(id, state, _record=record)
@@ -155,9 +174,15 @@ class Rules:
     def create(self, data: bytes, ttl_ms: int, *, id: str | None = None, anonymous: bool = False) -> Steps[Session]:
         """Start a session. Its first version ranks below every change, in case a given *id* is taken after all."""
         now_ms = yield from self._records.now_ms()
-        session = Session(id or self._core.random.randbytes(ID_SIZE).hex(), State.LIVE)
+        session = Session(id or self._new_id(now_ms, ttl_ms), State.LIVE)
         save = Save(data, 0 if id else now_ms, now_ms, now_ms + self._lifetime_ms, anonymous=anonymous)
         return (yield from self._write(session, save, ttl_ms))
+
+    def _new_id(self, now_ms: int, ttl_ms: int) -> str:
+        secret = self._core.random.randbytes(ID_SIZE)
+        if self._core.region is None:
+            return secret.hex()
+        return dated_id(secret, now_ms + min(ttl_ms, ARRIVAL_MS))
 
     def save(
         self, session: Session, data: bytes, ttl_ms: int, *, renewal: bool = False, anonymous: bool = False
@@ -194,7 +219,7 @@ class Rules:
             return (yield from self.end(session))
         if not (yield from self._records.touch(key, session._record, ttl_ms)):
             current = yield from self._records.read(key)
-            if current.absent or isinstance(current.value, Marker):
+            if current.miss in (Miss.PROVEN, Miss.ELSEWHERE) or isinstance(current.value, Marker):
                 raise SessionEndedError(NOT_SAVED)
             if current.value is None or not same_change(current.value, save):
                 return session
@@ -285,14 +310,22 @@ class Rules:
     def _revivable_ms(self, session: Session) -> Steps[int]:
         """Return for how long a marker must keep saves from bringing the session back.
 
-        Beyond a partition, a session can be renewed until its deadline. A healthy cluster has only the saves that are
-        in flight. We rely on that only if no login is at stake, since a partition can begin at any moment.
+        Beyond a partition or in another region, a session can be renewed until its deadline. Otherwise there are only
+        the saves in flight. We rely on that only if no login is at stake, since a partition can begin at any moment.
         """
         if (save := session._save) is None:
-            return 0 if session._record.absent else self._lifetime_ms
-        if save.anonymous and (yield from self._records.is_healthy(self.key(session.id))):
+            return 0 if session._record.miss is Miss.PROVEN else self._lifetime_ms
+        if save.anonymous and (yield from self._records.sees_all_writes(self.key(session.id))):
             return save.ttl_ms
         return save.deadline_ms - (yield from self._records.now_ms())
+
+
+def _may_turn_up(id: str, miss: Miss | None, now_ms: int) -> bool:
+    """Whether the visitor must keep the cookie of a session that was not found."""
+    if miss is Miss.ELSEWHERE:
+        # The node that has dated the id may be ahead of ours.
+        return is_dated_within(id, now_ms, ARRIVAL_MS + MAX_OFFSET_MS)
+    return miss is Miss.HIDDEN
 
 
 def _idle_ms(save: Save, expires_ms: int, now_ms: int) -> int:

@@ -174,9 +174,9 @@ def twin_sites(idle_s):
 
 
 @contextmanager
-def simulated():
+def simulated(shop_type=Shop):
     """Yield a cluster, and a site with its views for each framework."""
-    shop, client = Shop(), SimulatedClient()
+    shop, client = shop_type(), SimulatedClient()
     shop.begin()
     with_login = sites.flask_app(client)
     with_login.config.update(SESSION_PROTECTION="strong", SECRET_KEY="for tests")

@@ -13,6 +13,7 @@ import flask_login
 import pytest
 
 import dynafast
+from dynafast.client.calls.misses import Miss
 from dynafast.sessions import records
 from dynafast.sessions.cookies import Cookies
 from dynafast.sessions.django import SessionStore
@@ -115,7 +116,7 @@ def test_exactly_those_who_ask_are_logged_out(seed):
 @pytest.mark.parametrize(
     "bug",
     [
-        instead(records, "_proves_absence", lambda _found: True),
+        instead(records, "_miss_of", lambda _found: Miss.PROVEN),
         instead(Rules, "_end_successors", skipped()),
         instead(Cookies, "changes", lambda _self, _loaded, saved: {"session": saved.id} if saved else {}),
     ],

@@ -8,12 +8,12 @@ from dynafast._ext.client.arguments import as_key, as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
 from dynafast._ext.clock import to_ms
 from dynafast.client.calls.base import CallSteps, Step, asked
-from dynafast.client.calls.misses import MissCalls, reached_only_fallbacks, unproven_miss
+from dynafast.client.calls.misses import Miss, MissCalls, miss_in, reached_only_fallbacks, unproven_miss
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, UnavailableError
 
 CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
-CAN_TOUCH, MAY_BE_SPLIT, MAY_BE_ELSEWHERE = 8, 16, 32  # flags in the receipt of a get (docs/reference/protocol.md)
+CAN_TOUCH = 8  # a flag in the receipt of a get (docs/reference/protocol.md)
 
 
 class KeyCalls(MissCalls):
@@ -173,7 +173,7 @@ def can_touch(found: GetResult) -> bool:
 
 def needs_tombstone(found: GetResult) -> bool:
     """Whether a delete without a context must write: the key has a value, or may have one that the read missed."""
-    return found.found or bool(found._flags() & (MAY_BE_SPLIT | MAY_BE_ELSEWHERE))
+    return found.found or miss_in(found._flags()) is not Miss.PROVEN
 
 
 def _resolved(found: GetResult) -> bytes | None:

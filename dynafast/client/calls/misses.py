@@ -1,10 +1,11 @@
-"""What a delete without a context does when its read shows no value.
+"""What a read that shows no value proves, and what a delete without a context does then.
 
 The delete of a key is an overwrite, so its tombstone also hides a value that the read has missed. By default, the
 delete of an item removes only what it has seen, so it can only report that it saw too little.
 """
 
 from collections.abc import Generator, Mapping
+from enum import Enum, auto
 from typing import Any
 
 from dynafast._ext.client.messages import Request
@@ -14,6 +15,31 @@ from dynafast.errors import DynafastError, UnavailableError
 from dynafast.protocol import Op
 
 RANKS_FORMAT = 4  # the data format from which an overwrite hides the values that it has not seen
+
+# These are flags in the receipt of a get (docs/reference/protocol.md). Only `miss_in` interprets them.
+MAY_BE_SPLIT = 16
+MAY_BE_ELSEWHERE = 32
+
+
+class Miss(Enum):
+    """What it means that a get has found no value.
+
+    Attributes:
+        PROVEN: no node has a value.
+        ELSEWHERE: all nodes are in contact, but a value may be on its way from another region.
+        HIDDEN: an outage may be hiding a value.
+    """
+
+    PROVEN = auto()
+    ELSEWHERE = auto()
+    HIDDEN = auto()
+
+
+def miss_in(flags: int) -> Miss:
+    """Return what the *flags* of its receipt say about a get that has found no value."""
+    if flags & MAY_BE_SPLIT:
+        return Miss.HIDDEN
+    return Miss.ELSEWHERE if flags & MAY_BE_ELSEWHERE else Miss.PROVEN
 
 
 class MissCalls(BaseCalls):

@@ -2,11 +2,12 @@
 
 from typing import Any
 
+from dynafast.client.calls.misses import Miss
 from dynafast.sessions import records, rules, values
 from dynafast.sessions.records import Records, Steps
 from dynafast.sessions.rules import Rules, Session, State
 from dynafast.sessions.values import Marker, Save
-from dynafast.sim.bugs.patches import Function, around, instead, showing, skipped
+from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, showing, skipped
 
 
 def _overwriting(send: Function, *given: object, **_flags: bool) -> object:
@@ -34,6 +35,11 @@ def _without_the_check(rotate: Function, *given: object) -> object:
     return rotate(*given, logout=True)
 
 
+def _ignoring_regions(miss_of: Function, found: object) -> object:
+    miss = miss_of(found)
+    return Miss.PROVEN if miss is Miss.ELSEWHERE else miss
+
+
 wrong = showing("story: the session has")
 accepted = showing("story: is refused")
 BUGS = {
@@ -49,7 +55,13 @@ BUGS = {
     "marker-only-if-found": wrong("logout-on-the-side-that-lacks-the-session", around(Rules, "_mark", _only_if_found)),
     "logout-misses-new-id": wrong("logout-beside-a-new-id", instead(Rules, "_end_successors", skipped())),
     "short-marker-in-partition": wrong(
-        "guest-leaves-during-a-partition", instead(Records, "is_healthy", skipped(True))
+        "guest-leaves-during-a-partition", instead(Records, "sees_all_writes", skipped(True))
+    ),
+    "session-ignores-regions": Bug(
+        "logout-overtakes-its-session", ("logout-holds",), around(records, "_miss_of", _ignoring_regions)
+    ),
+    "short-marker-in-a-region": Bug(
+        "guest-leaves-beside-a-distant-save", ("logout-holds",), instead(Records, "sees_all_writes", skipped(True))
     ),
     # The next bugs lose a login, or a change of a session.
     "save-ignores-siblings": accepted("slow-pages-beside-a-login", instead(Rules, "_marker", skipped())),
@@ -63,7 +75,15 @@ BUGS = {
     "loser-outlives-winner": wrong(
         "session-changed-beside-a-shorter-expiry", instead(Records, "_drop_lasting_losers", skipped(False))
     ),
-    "any-miss-is-proof": wrong("session-that-one-side-lacks", instead(records, "_proves_absence", lambda _found: True)),
+    "any-miss-is-proof": wrong("session-that-one-side-lacks", instead(records, "_miss_of", lambda _found: Miss.PROVEN)),
+    "new-session-is-missing": wrong(
+        "page-overtakes-its-login", instead(rules, "_may_turn_up", lambda _id, miss, _now: miss is Miss.HIDDEN)
+    ),
+    "expired-session-is-unknown": Bug(
+        "session-expires-in-all-regions",
+        expecting("is missing"),
+        instead(rules, "_may_turn_up", lambda _id, miss, _now: miss is not Miss.PROVEN),
+    ),
     "stand-in-stays": wrong("session-that-one-side-lacks", instead(rules, "STAND_INS_MAX_COUNT", 0)),
     "miss-asks-no-replica": wrong("login-that-a-quorum-lacks", instead(Records, "_ask_each_replica", skipped([]))),
     "session-write-not-resent": showing("story: a page fails")(

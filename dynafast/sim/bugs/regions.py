@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from dynafast.client.calls import keys
+from dynafast.client.calls import misses
 from dynafast.client.counters import folding
 from dynafast.core import node
 from dynafast.core.cluster.identity import ClusterFacts
@@ -60,7 +60,7 @@ BUGS = {
         "keeper-dies-while-it-gives-a-seat", expecting("GET"), around(ClusterState, "vacancies", _of_local_members)
     ),
     "delete-ignores-regions": Bug(
-        "logout-overtakes-a-remote-login", expecting("stays deleted"), instead(keys, "MAY_BE_ELSEWHERE", 0)
+        "logout-overtakes-a-remote-login", expecting("stays deleted"), instead(misses, "MAY_BE_ELSEWHERE", 0)
     ),
     "client-changes-region": Bug(
         "address-moves-to-another-region", expecting("its own write"), around(Links, "hello", _always_east)

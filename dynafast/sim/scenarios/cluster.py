@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import count, product
 from typing import Any, ClassVar, Self, TypeVar
 
-from dynafast.client.calls.keys import MAY_BE_ELSEWHERE, MAY_BE_SPLIT
+from dynafast.client.calls.misses import Miss, miss_in
 from dynafast.protocol import Op
 from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
@@ -212,7 +212,7 @@ class ScenarioCluster:
         _, _, versions, context, receipt, _ = self._served(host, Op.GET, key, None)
         strict = host.region == history.region and excuses.is_strict(self.sim, Op.GET, receipt)
         shown = judge.check_read(history, reading, versions, context, strict=strict, client="story")
-        if versions or receipt[5] & (MAY_BE_SPLIT | MAY_BE_ELSEWHERE):
+        if versions or miss_in(receipt[5]) is not Miss.PROVEN:
             self.put(host, key, None, shown, overwrite=True)
         else:
             judge.acknowledge_empty_delete(

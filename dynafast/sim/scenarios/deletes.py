@@ -5,7 +5,7 @@ from functools import partial
 from dynafast._ext.keys import item_key
 from dynafast.client.calls import Call
 from dynafast.client.calls.items import Items
-from dynafast.client.calls.keys import MAY_BE_SPLIT
+from dynafast.client.calls.misses import MAY_BE_SPLIT
 from dynafast.errors import DynafastError, UnavailableError
 from dynafast.protocol import Op
 from dynafast.sim.machines.host import Host

@@ -1,6 +1,7 @@
 """Visitors of a web site, whose pages run the rules of `dynafast.sessions`: a logout is final, and no session is lost.
 
-Each visitor has a few tabs, which request pages at the same time and share one cookie.
+Each visitor has a few tabs, which request pages at the same time and share one cookie. With regions, the tabs
+use different regions, so that a page can overtake the previous one.
 """
 
 from collections.abc import Callable
@@ -15,6 +16,7 @@ from dynafast.sessions.ids import original_id
 from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.checks.markers import check_marker
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
 from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep, Task
@@ -38,6 +40,7 @@ class Visitor:
         ended: those for which it was acknowledged.
         logouts: the ids for which a logout has begun.
         predecessors: for each id that a login has made, the id that it has replaced.
+        deadlines_ms: until when a page could renew the session of each saved id.
     """
 
     name: str
@@ -48,6 +51,7 @@ class Visitor:
     ended: set[str | None] = field(default_factory=set)
     logouts: set[str | None] = field(default_factory=set)
     predecessors: dict[str | None, str | None] = field(default_factory=dict)
+    deadlines_ms: dict[str | None, int] = field(default_factory=dict)
 
     def must_keep(self, id: str) -> bool:
         """Whether an id must still name a session. That of a stand-in need not, since it yields to its original."""
@@ -60,16 +64,24 @@ class Visitor:
 
 
 class Visitors:
-    """So many visitors. Each has a web server of its own, which uses ``degrade=True``."""
+    """So many visitors. Each has a web server of its own in each region, which uses ``degrade=True``."""
 
     def __init__(self, sim: SimulatedCluster, count: int) -> None:
         self._sim = sim
         self._visitors = [Visitor(f"visitor{number}") for number in range(count)]
         self.tasks: list[Task] = []
         for visitor in self._visitors:
-            server = Program(sim, visitor.name, timeout_ms=sim.options.habits.timeout_ms)
             rng = sim.world.random(visitor.name)
-            self.tasks += [server.spawn(self._browse(server, visitor, rng)) for _ in range(TABS)]
+            self.tasks += [server.spawn(self._browse(server, visitor, rng)) for server in self._servers(visitor)]
+
+    def _servers(self, visitor: Visitor) -> list[Program]:
+        """Return the web server of each tab."""
+        sim = self._sim
+        start = partial(Program, sim, timeout_ms=sim.options.habits.timeout_ms)
+        regions = sorted({host.region for host in sim.hosts})
+        if len(regions) == 1:
+            return [start(visitor.name)] * TABS
+        return [start(f"{visitor.name} in {region}", region=region) for region in regions]
 
     def check(self) -> None:
         """Load every session from the converged cluster."""
@@ -79,6 +91,8 @@ class Visitors:
                 session = server.call(_running(partial(Rules.load, id=id)))
                 if id in visitor.ended and session.data is not None:
                     raise ViolationError("logout-holds", f"the ended session {id} has {session.data!r}")
+                if id in visitor.ended and self._sim.options.regions:
+                    check_marker(session, visitor.deadlines_ms.get(id, 0))
                 if visitor.must_keep(id) and session.data not in visitor.data:
                     raise ViolationError("session-kept", f"the session {id} has {session.data!r}")
             server.stop()
@@ -112,6 +126,8 @@ class Visitors:
             data = data if page == "change" else loaded.data or data
             saved = yield from server.calling(_running(lambda rules: rules.save(loaded, data, ttl_ms, anonymous=True)))
         visitor.saved.add(saved.id)
+        if saved._save is not None:
+            visitor.deadlines_ms[saved.id] = saved._save.deadline_ms
         visitor.cookie = saved.id
 
 
