@@ -10,7 +10,7 @@ from bench.output import table
 from bench.peers import command as peers
 from bench.peers import systems
 from bench.peers.targets import Sample
-from bench.sla import frozen
+from bench.sla import frozen, goodput
 from bench.sla import results as sla
 from bench.sla.command import NODES, RATE
 from bench.sla.load import KEYS, LIMIT_MS
@@ -76,11 +76,20 @@ def latency(results: Mapping[str, Found]) -> Iterator[str]:
 
 
 def _overload(found: Found) -> str:
-    """Return a sentence about the highest load that each store was offered."""
-    last = {name: (curve["points"][-1], curve["capacity"]) for name, curve in found["systems"].items()}
-    shares = [f"{name} {100 * point['goodput'] / capacity:.0f} %" for name, (point, capacity) in last.items()]
-    factor = min(point["factor"] for point, _ in last.values())
-    return f"Offered {factor:g} times its capacity, each store serves this much of it in time: {', '.join(shares)}."
+    """Say what each store has served in time under the highest load that it was offered."""
+    sentences = []
+    for name, curve in found["systems"].items():
+        point = curve["points"][-1]
+        served = rounded(point["goodput"], 3)
+        if name == goodput.OURS:
+            sentences.append(
+                f"At {point['factor']:g} times the load that it can serve, {name} completes {served} requests "
+                f"a second within {goodput.TIMEOUT_MS / 1000:g} s."
+            )
+        else:
+            capacity = rounded(curve["capacity"], 3)
+            sentences.append(f"At {point['factor']:g} times its own limit, {name} goes from {capacity} to {served}.")
+    return " ".join(sentences)
 
 
 def pauses(found: Found) -> str:

@@ -10,6 +10,7 @@ from bench.dynamodb.files import MEMORY_MB_MAX
 from bench.peers.targets import ratios
 from bench.shop import results as shop
 from bench.sla import results as sla
+from bench.storage import maintenance
 from bench.throughput.sustained import LIMIT_MS
 
 Found = Mapping[str, Any]  # the content of a results file
@@ -64,7 +65,7 @@ _JUDGES: Mapping[str, Callable[[Found], Iterable[str]]] = {
     "peers": _peers,
     "sustained": _sustained,
     "shop": lambda found: shop.missed_targets(found["rows"]),
-    "maintenance": lambda found: (target for target, met in found["targets"].items() if not met),
+    "maintenance": lambda found: (line for line, met in maintenance.verdicts(found["sizes"]) if not met),
     "sla": sla.missed_targets,
     "client": _client,
     "feed": lambda found: _missed_rows(found["rows"]),

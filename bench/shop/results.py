@@ -51,8 +51,11 @@ def missed_targets(rows: Sequence[Row]) -> Iterator[str]:
         for name in counts:
             if row[name]:
                 yield f"{outage.title}: {row[name]} {name}, and the target is none"
-        if outage.sick and dead_ms and (row["p99 ms"] or math.inf) > max(2 * dead_ms, dead_ms + 20):
-            yield f"{outage.title}: the p99 is more than twice, and 20 ms above, the {dead_ms:.0f} ms with it dead"
+        if outage.sick and dead_ms:
+            p99_ms = row["p99 ms"] or math.inf
+            limit_ms = max(2 * dead_ms, dead_ms + 20)
+            if p99_ms > limit_ms:
+                yield f"{outage.title}: the p99 is {p99_ms:.1f} ms; the target is at most {limit_ms:.1f} ms"
 
 
 def details(rows: Sequence[Row]) -> str:

@@ -277,29 +277,48 @@ def tables(sizes: Sequence[Mapping[str, Any]]) -> str:
 
 
 def verdicts(sizes: Sequence[Mapping[str, Any]]) -> Iterator[tuple[str, bool]]:
-    """Yield each target that was measured, and whether it is met. Larger sizes are compared with the first too."""
-    first = sizes[0]
+    """Yield each result with its target, and whether that is met. Larger sizes are compared with the first too."""
     for one in sizes:
-        size = f"{one['records']:,} records"
-        if found := one.get("expire"):
-            yield (
-                f"{size}: expiry deletes all, and reads under 30 MB",
-                found["deleted"] == EXPIRING and found["read_mb"] < 30,
-            )
-        if found := one.get("crash"):
-            yield f"{size}: a restart reads under 20 MB plus twice the WAL", found["read_mb"] < 20 + 2 * found["wal_mb"]
-            yield f"{size}: replicas agree within 15 s of it", found["seconds"] < 15
-        if found := one.get("replace"):
-            yield f"{size}: a replacement is 3 times as fast as put_many", found["by_put_many"] >= 3
-            yield f"{size}: no failure meanwhile, p99.9 under 300 ms", not found["failed"] and found["p99.9_ms"] < 300
-        if found := one.get("delete"):
-            yield f"{size}: a deletion writes under half of the data", found["by_data"] < 0.5
-        shared = set() if one is first else one.keys() & first.keys()
-        for part, field in (("expire", "read_mb"), ("crash", "read_mb"), ("delete", "written_mb")):
-            if part in shared:
-                yield f"{size}: {part}, {field} at most doubled", one[part][field] <= 2 * first[part][field]
-        if "replace" in shared:
-            yield f"{size}: 0.7 of the replacement's rate", one["replace"]["rate"] >= 0.7 * first["replace"]["rate"]
+        judged = list(_judge(one))
+        if one is not sizes[0]:
+            judged += _judge_growth(one, sizes[0])
+        for result, target, met in judged:
+            yield f"{one['records']:,} records: {result}; the target is {target}", met
+
+
+def _judge(one: Mapping[str, Any]) -> Iterator[tuple[str, str, bool]]:
+    """Yield the results of one size, each with its target and whether that is met."""
+    if found := one.get("expire"):
+        result = f"expiry deletes {found['deleted']:,} records, and reads {found['read_mb']:.1f} MB"
+        yield result, f"all {EXPIRING:,}, and under 30 MB", found["deleted"] == EXPIRING and found["read_mb"] < 30
+    if found := one.get("crash"):
+        limit_mb = 20 + 2 * found["wal_mb"]
+        target = f"under {limit_mb:.1f} MB, which is 20 MB plus twice the WAL"
+        yield f"a restart reads {found['read_mb']:.1f} MB", target, found["read_mb"] < limit_mb
+        yield f"replicas agree {found['seconds']:.1f} s after a restart", "under 15 s", found["seconds"] < 15
+    if found := one.get("replace"):
+        speed = found["by_put_many"]
+        yield f"a replacement is {speed:.2f} times as fast as put_many", "at least 3 times", speed >= 3
+        result = f"during a replacement, {found['failed']:,} requests fail, and p99.9 is {found['p99.9_ms']:.0f} ms"
+        yield result, "no failure, and under 300 ms", not found["failed"] and found["p99.9_ms"] < 300
+    if found := one.get("delete"):
+        yield f"a deletion writes {found['by_data']:.2f} times the data", "under 0.5", found["by_data"] < 0.5
+
+
+def _judge_growth(one: Mapping[str, Any], first: Mapping[str, Any]) -> Iterator[tuple[str, str, bool]]:
+    """Yield how the results of one size compare with those of the *first*, as `_judge` does."""
+    shared = one.keys() & first.keys()
+    for part, field in (("expire", "read_mb"), ("crash", "read_mb"), ("delete", "written_mb")):
+        if part in shared:
+            measured = one[part][field]
+            limit = 2 * first[part][field]
+            target = f"at most {limit:.1f}, twice that of the smallest size"
+            yield f"{part}, {field} is {measured:.1f}", target, measured <= limit
+    if "replace" in shared:
+        rate = one["replace"]["rate"]
+        least = 0.7 * first["replace"]["rate"]
+        target = f"at least {least:,.0f}, which is 0.7 of the smallest size's rate"
+        yield f"a replacement streams {rate:,.0f} records/s", target, rate >= least
 
 
 def run(arguments: list[str]) -> int:

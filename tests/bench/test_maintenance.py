@@ -20,7 +20,9 @@ def missed(*sizes: dict) -> list[str]:
 def test_cost_that_grows_with_the_data_misses_its_target() -> None:
     assert missed(SMALL, SMALL | {"records": 9000}) == []
     large = SMALL | {"records": 9000, "expire": {"deleted": 2000, "read_mb": 11.0}}
-    assert missed(SMALL, large) == ["9,000 records: expire, read_mb at most doubled"]
+    assert missed(SMALL, large) == [
+        "9,000 records: expire, read_mb is 11.0; the target is at most 10.0, twice that of the smallest size"
+    ]
 
 
 def test_expiry_that_is_cheap_because_it_deletes_nothing_misses_its_target() -> None:
