@@ -195,7 +195,7 @@ class ConflictError(DynafastError):
 
     def __init__(self, values: Sequence[Any]) -> None:
         super().__init__(
-            f"{len(values)} concurrent versions: pass a resolver, or resolve .values yourself. "
+            f"{len(values)} versions (siblings): pass a resolver, or resolve .values yourself. "
             "To replace a value instead of adding a version, put it with overwrite=True, or with the context of a get"
         )
         self.values = list(values)

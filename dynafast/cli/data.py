@@ -331,7 +331,7 @@ def _delete_all(client: Client, prefix: str, *, ask: bool, atomic: bool, needs: 
 def _show_versions(found: GetResult, item: bytes | None) -> None:
     """Show on stderr the beginning of each value, and how to replace them all by one."""
     count = len(found.versions)
-    click.echo(f"dynafast: the {_noun(item)} has {count} values from concurrent writes:", err=True)
+    click.echo(f"dynafast: the {_noun(item)} has {count} values, and none has replaced the others:", err=True)
     for version in found.versions:
         click.echo(f"  {_glimpse(version.value, screen_width() - 2)}", err=True)
     print_text(

@@ -16,6 +16,11 @@ BUSY_CORES = 0.85  # a worker that uses more has no time to spare
 LAG_MIN_MS = 1.0
 SILENCE_MIN_S = 0.2  # the generator looks for silent nodes ten times a second
 SILENCE_LONG_S = 1.0  # a shorter silence is named only if a target was missed
+SILENCE_ADVICE = "Look for a crash, a frozen machine or a broken link."
+# An overloaded node can leave a PING waiting too, so a load that was too much proves no fault.
+SILENCE_OR_OVERLOAD_ADVICE = (
+    "Overload can cause that, so try a lower load. If it remains, look for a crash, a frozen machine or a broken link."
+)
 HEADER = ("request", "succeeded", "p50 ms", "p99 ms", "p99.9 ms", "max ms")
 
 
@@ -132,7 +137,7 @@ class Trial:
             )
         if silent := self.silent_nodes:
             nodes = ", ".join(f"{name} for {seconds:g} s" for name, seconds in silent.items())
-            yield f"Stopped responding: {nodes}. Look for a crash, a frozen machine or a broken link."
+            yield f"Stopped responding: {nodes}. {SILENCE_ADVICE if self.met else SILENCE_OR_OVERLOAD_ADVICE}"
         if self.unconnected:
             yield f"{count_text(self.unconnected, 'connection')} could not be made: see dynafast status."
         if result.retries or result.lost_connections:

@@ -27,6 +27,7 @@ from dynafast.security.tls import Tls, dialling_context, trust
 TOKEN_MAX = 4096
 NEVER_MS = 2**62
 
+_MALFORMED = "this is not a token: pass exactly the output of dynafast certs token, or to a command --token @FILE"
 _LEVELS = {level.name.lower(): level for level in Level if level is not Level.NONE}
 
 
@@ -114,12 +115,12 @@ class NodeCredentials:
         """Return what a token stands for. Whether it has expired or was revoked is for the caller to check.
 
         Raises:
-            AccessDeniedError: no CA that this node trusts has made it.
+            AccessDeniedError: it is no token, or no CA that this node trusts has made it.
         """
         if not token:
             raise AccessDeniedError("the token is empty: pass the output of dynafast certs token")
         if len(token) > TOKEN_MAX:
-            raise AccessDeniedError("the token was not issued by this cluster's CA")
+            raise AccessDeniedError(_MALFORMED)
         try:
             issuer, claims = self._verify(token)
             prefix = claims.get("prefix")
@@ -131,8 +132,10 @@ class NodeCredentials:
                 ends_ms=int(claims["exp"]) * 1000,
                 issuer=issuer,
             )
-        except (jwt.InvalidTokenError, KeyError, ValueError, AttributeError, TypeError, RecursionError) as error:
+        except jwt.InvalidSignatureError as error:
             raise AccessDeniedError("the token was not issued by this cluster's CA") from error
+        except (jwt.InvalidTokenError, KeyError, ValueError, AttributeError, TypeError, RecursionError) as error:
+            raise AccessDeniedError(_MALFORMED) from error
 
     def _verify(self, token: str) -> tuple[bytes, dict[str, Any]]:
         """Return the id of the CA that has signed *token*, and its claims. Raises `jwt.InvalidTokenError`."""

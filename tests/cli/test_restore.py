@@ -388,6 +388,7 @@ def test_after_a_gap_the_backup_is_full_and_a_token_limits_what_it_covers(run, t
         access[1] = f"tls://{node.address}"
         said = run("backup", str(tmp_path), "--json", *access, token).object
         assert (said["kind"], said["keys"], "gap since backup 1" in said["reason"]) == ("full", 1, True)
+        assert "expected after nodes were removed" in said["reason"]
         assert run("backup", str(tmp_path), "--json", *access, token).object["kind"] == "increment"
         wider = cluster.authority.token("all", Level.WRITE)
         assert "begin with 'app'" in run("backup", str(tmp_path), *access, wider).err

@@ -39,7 +39,7 @@ def test_copy_of_an_error_says_the_same(kind: type[DynafastError], duplicate: Ca
 def test_copy_of_a_conflict_has_its_values(duplicate: Callable[[Any], Any]) -> None:
     twin = duplicate(ConflictError([b"milk", b"bread"]))
     assert twin.values == [b"milk", b"bread"]
-    assert str(twin).startswith("2 concurrent versions")
+    assert str(twin).startswith("2 versions (siblings)")
 
 
 def test_copy_of_a_request_error_has_its_code() -> None:

@@ -208,7 +208,7 @@ def test_pool_of_processes_uses_the_client_of_its_parent(monkeypatch: pytest.Mon
             pool = multiprocessing.get_context("fork").Pool(2)
         with pool:
             assert pool.map(_read_shared, keys[1:]) == [expected(key) for key in keys[1:]]
-            with pytest.raises(ConflictError, match="2 concurrent versions") as caught:
+            with pytest.raises(ConflictError, match="2 versions") as caught:
                 pool.apply(_read_shared, (keys[0],))
         pool.join()
         assert caught.value.values == [expected(keys[0]), b"beside"]

@@ -155,6 +155,15 @@ def test_without_a_valid_token_there_is_nothing_but_an_error(three: Cluster, tmp
         assert not any(token in node.log for token in tokens.values() if token is not None)
 
 
+def test_text_that_is_no_token_is_not_blamed_on_the_ca(three: Cluster, tmp_path: Path) -> None:
+    foreign = Authority.create(tmp_path / "foreign").token("app", Level.READ)
+    address = f"tls://{three.nodes[0].address}"
+    for token, message in ((foreign, "not issued by"), ("tokens/shop.token", "not a token.*@FILE")):
+        client = Client(address, ca=three.authority.folder / AUTHORITY, token=token)
+        with client, pytest.raises(AccessDeniedError, match=message):
+            client.get(b"k")
+
+
 def test_plain_connections_get_nothing_but_an_error(three: Cluster) -> None:
     for role in ({"role": "client"}, {"role": "client", "token": three.authority.token("app", Level.ADMIN)}):
         with Wire(three.nodes[0].address) as wire:

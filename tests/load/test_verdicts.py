@@ -94,7 +94,8 @@ def test_a_busy_or_late_generator_is_named_as_the_bottleneck():
 def test_a_short_silence_is_named_only_if_a_target_was_missed(failed, named):
     load = trial(failed=failed, silences={0: 0.3, 1: 0.1, 2: 2.14})
     load.node_names = ("n1", "n2", "n3")
-    assert any(note.startswith(f"Stopped responding: {named}. ") for note in load.notes())
+    (note,) = [note for note in load.notes() if note.startswith(f"Stopped responding: {named}. ")]
+    assert ("Overload can cause that" in note) == bool(failed)
 
 
 def test_the_page_of_a_total_failure_shows_texts_as_text():

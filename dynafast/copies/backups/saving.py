@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 
 from dynafast._ext.clock import to_ms
 from dynafast._ext.states import StatePage
-from dynafast.advice import no_feed
 from dynafast.client.calls import Call, Step
 from dynafast.copies.backups.files import Summary, Writer, file_name
 from dynafast.copies.backups.repository import BackupError, UnusableError, WrongDirectoryError
@@ -23,6 +22,7 @@ from dynafast.copies.states import scope_text, worth_saving
 from dynafast.errors import AccessDeniedError, BadCursorError, ConfigError, FeedGapError, RefusedError
 
 TIMEOUT_S = 30.0  # without progress, by default
+_AFTER_A_GAP = "That is expected after nodes were removed or replaced. Otherwise back up more often, or raise --feed"
 
 
 class Saved(NamedTuple):
@@ -77,7 +77,7 @@ def save(
         parent, reason = (None, "--full was given") if full else _parent(backups)
         has_feed = "feed" in status  # asking for a feed that is off would add to the nodes' counts of errors
         if not has_feed:
-            parent, reason = None, no_feed(status["node"])
+            parent, reason = None, f"node {status['node']} runs without --feed"
         if parent is not None:
             # The feed has all writes since the parent, even hinted ones. Earlier ones are logged again on delivery.
             warning = (yield from _await_hints(0)) if parent.pending_hints else None
@@ -89,8 +89,10 @@ def save(
                 reason = (
                     f"one node is down, and another has lost its part of the change feed since backup {parent.number}"
                 )
-            except (FeedGapError, BadCursorError):
-                reason = f"the change feed has a gap since backup {parent.number}: back up more often, or raise --feed"
+            except FeedGapError:
+                reason = f"the change feed has a gap since backup {parent.number}. {_AFTER_A_GAP}"
+            except BadCursorError:
+                reason = f"backup {parent.number} has no valid position in the change feed"
             except RefusedError as error:
                 reason = _without_feed(error)
         warning = yield from _await_hints(timeout_s)
