@@ -3,7 +3,7 @@
 import inspect
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 from typing import Unpack, get_args, get_origin, get_type_hints
@@ -155,21 +155,35 @@ def _options(command: click.Command, path: str) -> list[tuple[str, str]]:
     return [(f"`{record[0]}`", record[1]) for record in records if record]
 
 
+def _common_options(commands: Iterable[list[tuple[str, str]]]) -> list[tuple[str, str]]:
+    """Return the options that many commands have. If one has several defaults, only the usual one counts."""
+    used = Counter(option for options in commands for option in options)
+    usual: dict[str, str] = {}
+    for (name, meaning), count in used.most_common():
+        if count >= COMMON_MIN:
+            usual.setdefault(name, meaning)
+    return sorted(usual.items())
+
+
 def _commands() -> str:
     commands = dict(_all_commands(cli, "dynafast"))
     options = {path: _options(command, path) for path, command in commands.items()}
-    used = Counter(option for found in options.values() for option in found)
-    common = [option for option, count in used.items() if count >= COMMON_MIN]
+    common = _common_options(options.values())
     text = f"# Commands\n\n{NOTE}{inspect.cleandoc(cli.help or '')}\n\n"
-    text += "Most commands have these options:\n\n" + _table(("option", "meaning"), *common) + REPEATED_AT
+    text += "Many commands share these options. Each section names those that its command takes.\n\n"
+    text += _table(("option", "meaning"), *common) + REPEATED_AT
     for path, command in commands.items():
         usage = " ".join(command.collect_usage_pieces(click.Context(command)))
         text += f"## {path}\n\n```text\n{path} {usage}\n```\n\n{inspect.cleandoc(command.help or '')}\n\n"
         own = [option for option in options[path] if option not in common]
-        if path == "dynafast serve":
+        shared = [name for name, meaning in options[path] if (name, meaning) in common]
+        if path in ("dynafast serve", "dynafast init"):
             text += "The options are the [node settings](settings.md).\n\n"
-        elif own:
+            continue
+        if own:
             text += _table(("option", "meaning"), *own)
+        if shared:
+            text += f"Shared options: {', '.join(shared)}.\n\n"
     return text.replace("\b\n", "")
 
 
@@ -199,6 +213,19 @@ def _unpacked(parameter: inspect.Parameter) -> list[inspect.Parameter]:
     ]
 
 
+def _parameters(text: str) -> list[str]:
+    """Split a list of parameters at the commas that are outside all brackets."""
+    parameters: list[str] = []
+    depth = 0
+    for piece in text.split(", "):
+        if depth:
+            parameters[-1] += f", {piece}"
+        else:
+            parameters.append(piece)
+        depth += sum(map(piece.count, "[({")) - sum(map(piece.count, "])}"))
+    return parameters
+
+
 def _signature(name: str, function: object) -> str:
     """Return the signature of a function or class as a block of code."""
     assert callable(function)
@@ -211,8 +238,7 @@ def _signature(name: str, function: object) -> str:
     if len(text) > 100:
         start, _, rest = text.partition("(")
         inner, _, end = rest.rpartition(")")
-        parts = re.split(r", (?![^\[(]*[\])])", inner)
-        lines = "".join(f"    {part},\n" for part in parts)
+        lines = "".join(f"    {part},\n" for part in _parameters(inner))
         text = f"{start}(\n{lines}){end}"
     return f"```py\n{text}\n```\n\n"
 
