@@ -44,4 +44,8 @@ def count_inodes(path: Path) -> Inodes:
         disk = os.statvfs(path)
     except OSError:
         return Inodes(0, 0, 0)
-    return Inodes(disk.f_files, disk.f_favail, disk.f_bavail * disk.f_frsize)
+    free_bytes = disk.f_bavail * disk.f_frsize
+    # CephFS says "no limit" with a count of all ones, which Python returns as -1.
+    if disk.f_files < 0 or disk.f_favail < 0:
+        return Inodes(0, 0, free_bytes)
+    return Inodes(disk.f_files, disk.f_favail, free_bytes)

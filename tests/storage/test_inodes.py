@@ -10,7 +10,7 @@ import pytest
 from dynafast.errors import StoreError
 from dynafast.storage import database, guard
 from dynafast.storage.budget import MIB, Budget
-from dynafast.storage.inodes import EXHAUSTED, SCARCE, Inodes
+from dynafast.storage.inodes import EXHAUSTED, SCARCE, Inodes, count_inodes
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
 from tests.storage.disks import DISK_BYTES, small_disk
@@ -29,6 +29,14 @@ from tests.storage.disks import DISK_BYTES, small_disk
 )
 def test_inodes_are_blamed_only_if_they_run_out_before_the_bytes(inodes, scarce, exhausted):
     assert (inodes.are_scarce, inodes.are_exhausted) == (scarce, exhausted)
+
+
+@pytest.mark.parametrize(("total", "free"), [(123_456, -1), (-1, -1), (-1, 0)])
+def test_a_negative_count_of_inodes_means_no_limit(monkeypatch, tmp_path, total, free):
+    real = os.statvfs(tmp_path)
+    monkeypatch.setattr(os, "statvfs", lambda _path: os.statvfs_result((*real[:5], total, free, free, *real[8:])))
+    inodes = count_inodes(tmp_path)
+    assert (inodes.total, inodes.free, inodes.are_scarce, inodes.are_exhausted) == (0, 0, False, False)
 
 
 @pytest.fixture
