@@ -35,12 +35,13 @@ class ReactorSockets:
         self._syncer = syncer
         self._reader = reader
         self._closures = node.runner.component(Closures)
+        self._closures.most = for_connections()
         self.notice: Callable[[], None] = lambda: None
         self.tick_if_due: Callable[[], int] = lambda: 0
         self.rely_on_polling: Callable[..., None] = lambda **_: None
         self._reactor = Reactor(
             node.coordinator,
-            most=for_connections(),
+            most=self._closures.most,
             reserved=PEERS_MAX,
             syncer=syncer,
             synced=node.coordinator.synced,

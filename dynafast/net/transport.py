@@ -41,6 +41,7 @@ class StreamSockets:
         self._throttle = throttle
         self._most = for_connections()
         self._closures = node.runner.component(Closures)
+        self._closures.most = self._most
         self._transports: dict[Connection, Transport] = {}
         self._listeners: list[tuple[socket.socket, Make]] = []
         self._sync = trio.Event()

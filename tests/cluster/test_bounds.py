@@ -104,6 +104,7 @@ def test_many_idle_connections_leave_the_store_its_files() -> None:
                 client.put(b"%d" % number, bytes(MIB))
             eventually(lambda: "connections.refused" in cluster.nodes[0].log, "refused connections are logged")
             assert cluster.nodes[0].log.count("connections.refused") <= 2
+            assert 0 < int(cluster.nodes[0].log.partition(" most=")[2].split()[0]) < OPEN_FILES
         deadline = time.monotonic() + 20
         while True:
             with contextlib.suppress(DynafastError), Client(cluster.addresses, timeout=1.0) as newcomer:

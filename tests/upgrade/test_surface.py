@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from tests.sources import ROOT
+from tests.upgrade.log_fields import log_fields, losses
 from tests.upgrade.surface import breaks, describe, signature_of
 
 SNAPSHOTS = sorted(Path(__file__).with_name("saved").glob("*/surface.json"))
@@ -14,6 +16,18 @@ SNAPSHOTS = sorted(Path(__file__).with_name("saved").glob("*/surface.json"))
 @pytest.mark.parametrize("snapshot", SNAPSHOTS, ids=lambda path: path.parent.name)
 def test_names_signatures_flags_and_routes_are_kept(snapshot: Path) -> None:
     assert breaks(json.loads(snapshot.read_text()), describe()) == []
+
+
+def test_log_events_keep_their_fields() -> None:
+    present = log_fields(ROOT)
+    saved = sorted(Path(__file__).with_name("saved").glob("*/log-fields.json"))
+    assert saved
+    for snapshot in saved:
+        assert losses(json.loads(snapshot.read_text()), present) == [], snapshot.parent.name
+
+
+def test_a_lost_event_or_field_is_noticed() -> None:
+    assert losses({"a.b": ["x", "y"], "c.d": ["z"]}, {"a.b": ["w", "x"], "e.f": []}) == ["c.d", "a.b y"]
 
 
 @pytest.mark.parametrize(

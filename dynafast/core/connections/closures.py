@@ -40,11 +40,13 @@ class Closures(BackgroundTask):
 
     Attributes:
         counts: how many each limit has closed since the node started.
+        most: how many connections the limit on open files allows. The node's sockets set it.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.counts = dict.fromkeys(Limit, 0)
+        self.most = 0
         self._lines: Counter[Limit] = Counter()  # in this period
         self._unlogged: Counter[Limit] = Counter()
         self._period_ends_ns = 0
@@ -67,7 +69,10 @@ class Closures(BackgroundTask):
             return
         for limit, count in self._unlogged.items():
             fields = {"limit": limit.label, "count": count, "hint": limit.value}
-            self.runner.trace("connections.refused" if limit is Limit.OPEN_FILES else "connections.closed", **fields)
+            if limit is Limit.OPEN_FILES:
+                self.runner.trace("connections.refused", most=self.most, **fields)
+            else:
+                self.runner.trace("connections.closed", **fields)
         self._lines.clear()
         self._unlogged.clear()
         self._period_ends_ns = now_ns + PERIOD_NS
