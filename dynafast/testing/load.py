@@ -6,12 +6,14 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from functools import partial
 from math import inf
+from typing import Any
 
 from dynafast.testing.results import LoadResult
-from dynafast.testing.unfinished import undone_work
+from dynafast.testing.unfinished import is_queued, undone_work
 
 Events = Mapping[float, Callable[[], object]]
 
@@ -36,7 +38,8 @@ def run_load(
         rate: calls per second.
         seconds: the length of the load.
         events: seconds from the start -> a function to call then, such as ``node.kill``. Events run one after the
-            other. If one raises, the load ends with that exception. If one comes after the last call, no SLA is met.
+            other, so a slow one may return a future. If one raises, the load ends with that exception. If one is
+            delayed until after the last call, no SLA is met.
         warmup: seconds of calls before the start, which do not count.
         concurrency: the most calls at a time. Further ones wait, and their wait counts.
         timeout: seconds after the end of the load at which the remaining calls count as failed.
@@ -46,6 +49,7 @@ def run_load(
         raise TypeError("the function is async: use await run_load_async(...)")
     with schedule.watching_threads():
         _Threads(function, schedule).run(concurrency)
+    schedule.check_background()
     return schedule.result
 
 
@@ -69,8 +73,11 @@ async def run_load_async(
     slots = anyio.Semaphore(concurrency)
     own_thread = anyio.CapacityLimiter(1)  # the calls may occupy all of anyio's shared threads
 
+    def is_load_cancelled() -> bool:
+        return anyio.current_effective_deadline() == -inf
+
     async def call(number: int) -> None:
-        with schedule.timing(number):
+        with schedule.timing(number), _failing_if_cancelled(is_load_cancelled):
             pending: object = function(number)
             if not inspect.isawaitable(pending):
                 raise _WrongFunctionError("the function is not async: use run_load")
@@ -83,7 +90,7 @@ async def run_load_async(
             schedule.note_event(at_s, event)
             is_async = inspect.iscoroutinefunction(event)
             pending = event() if is_async else await anyio.to_thread.run_sync(event, limiter=own_thread)
-            _refuse_undone("an event", await pending if inspect.isawaitable(pending) else pending)
+            schedule.note_returned(at_s, await pending if inspect.isawaitable(pending) else pending)
         events_ended.set()
 
     async def run_calls() -> None:
@@ -103,16 +110,16 @@ async def run_load_async(
         with schedule.watching_threads():
             async with anyio.create_task_group() as background:
                 background.start_soon(run_events)
-                with anyio.move_on_after(schedule.until(schedule.deadline_s)) as deadline:
+                with anyio.move_on_after(schedule.until(schedule.deadline_s)):
                     await run_calls()
     except BaseExceptionGroup as group:
         failure: BaseException = group
     else:
         schedule.close()
-        errors = schedule.result.errors
-        if not events_ended.is_set() or (not deadline.cancel_called and errors.keys() & {"unsent", "unfinished"}):
+        schedule.check_background()
+        if not events_ended.is_set():
             schedule.result.problems.append(
-                "The load ended early, because a call or an event raised CancelledError. Catch that in your function."
+                "The load ended early, because an event raised CancelledError. Catch that in the event."
             )
         return schedule.result
     while isinstance(failure, BaseExceptionGroup):
@@ -154,8 +161,9 @@ class _Schedule:
         self._rate, self._warmup_calls = rate, round(rate * warmup)
         self._numbers = iter(range(self._warmup_calls + self.result.requests))
         self._lock = threading.Lock()
-        self._begun = self._ended = 0  # calls after the warm-up
+        self._begun = 0  # calls after the warm-up
         self._is_closed = False
+        self._background: list[tuple[float, Any]] = []  # when an event was due, and a future that it has returned
 
     def start(self, clock: Callable[[], float]) -> None:
         """Make the first call due now."""
@@ -193,7 +201,6 @@ class _Schedule:
         if failure is not None:
             self._note_failed_call(number, failure, earlier)
         with self._lock:
-            self._ended += index >= 0
             if index >= 0 and now_s <= self.deadline_s and not self._is_closed:
                 self.result._add(index, now_s - self.due_s(number), failure)
 
@@ -216,22 +223,34 @@ class _Schedule:
                 threading.excepthook = previous
 
     def note_event(self, at_s: float, event: Callable[[], object]) -> None:
-        """Record that the event for *at_s* begins, under a name such as "n2.kill".
-
-        It is in time if a call begins after it. One that was planned for the very end, such as the ``resume`` of a
-        frozen node, needs only a call in flight.
-        """
+        """Record that the event for *at_s* begins, under a name such as "n2.kill". A call must begin after it."""
         function = event.func if isinstance(event, partial) else event
         name = getattr(function, "__name__", type(function).__name__)
         owner = getattr(getattr(function, "__self__", None), "name", None)
         name, now_s, requests = f"{owner}.{name}" if owner else name, self._now_s(), self.result.requests
         with self._lock:
             self.result.events.append((now_s, name))
-            passed = self._ended if at_s >= (requests - 1) / self._rate else self._begun
-            if passed == requests or now_s > self.deadline_s:
+            if self._precedes_a_call(at_s) and (self._begun == requests or now_s > self.deadline_s):
                 self.result.problems.append(
                     f"The event {name} was due at {at_s:g} s and began at {now_s:.1f} s, after the last call, so no "
                     "call has tested it. Make the load longer, or the event earlier."
+                )
+
+    def note_returned(self, at_s: float, returned: object) -> None:
+        """Refuse what an event has left undone. The work of its futures continues beside the load."""
+        futures: list[Any] = []
+        _refuse_undone("an event", returned, futures)
+        self._background += [(at_s, future) for future in futures]
+
+    def check_background(self) -> None:
+        """After the load, look at the futures that events have returned. Raise the exception of one that has failed."""
+        for at_s, future in self._background:
+            if not (is_queued(future) or future.cancelled()):
+                _refuse_undone("an event", future, [])
+            elif self._precedes_a_call(at_s):
+                self.result.problems.append(
+                    f"The event at {at_s:g} s has returned a future that was cancelled or never began, so no call has "
+                    "tested it. Give its pool more threads, or make the load longer."
                 )
 
     def close(self) -> None:
@@ -240,6 +259,10 @@ class _Schedule:
             self._is_closed = True
             result, unsent = self.result, self.result.requests - self._begun
             result.errors += Counter(unsent=unsent, unfinished=result.failed - result.errors.total() - unsent)
+
+    def _precedes_a_call(self, at_s: float) -> bool:
+        """Whether a call is due after a time. An event at the very end, such as a ``resume``, only cleans up."""
+        return at_s < (self.result.requests - 1) / self._rate
 
     def _note_failed_call(self, number: int, error: BaseException, earlier: BaseException | None) -> None:
         place = f"call {number}" + (" of the warm-up" if number < self._warmup_calls else "")
@@ -269,7 +292,7 @@ class _Threads:
             for at_s, event in schedule.events:
                 if self._wait_for(at_s):
                     schedule.note_event(at_s, event)
-                    _refuse_undone("an event", event())
+                    schedule.note_returned(at_s, event())
             for thread in threads:
                 thread.join(schedule.until(schedule.deadline_s))
         finally:
@@ -284,7 +307,7 @@ class _Threads:
         self._started.wait()
         try:
             while (number := schedule.take()) is not None and self._wait_for(schedule.due_s(number)):
-                with schedule.timing(number):
+                with schedule.timing(number), _failing_if_cancelled(lambda: False):
                     _refuse_undone("the function", self._function(number))
         except BaseException as error:  # noqa: BLE001 - such as that of pytest.fail, which `run` raises again
             self._failure = error
@@ -295,6 +318,19 @@ class _Threads:
         return not (self._ended.is_set() or self._ended.wait(self._schedule.until(at_s)))
 
 
-def _refuse_undone(what: str, returned: object) -> None:
-    if (work := undone_work(returned)) is not None:
+@contextmanager
+def _failing_if_cancelled(is_load_cancelled: Callable[[], bool]) -> Iterator[None]:
+    """Make an ordinary error of asyncio's CancelledError, which a call gets if it awaits a cancelled task or future."""
+    try:
+        yield
+    except BaseException as error:
+        # A program that has not imported asyncio cannot raise its error, and should not pay for that import.
+        asyncio = sys.modules.get("asyncio")
+        if asyncio is not None and isinstance(error, asyncio.CancelledError) and not is_load_cancelled():
+            raise CancelledError("the call was cancelled, or has awaited something that was") from error
+        raise
+
+
+def _refuse_undone(what: str, returned: object, background: list[Any] | None = None) -> None:
+    if (work := undone_work(returned, background)) is not None:
         raise _WrongFunctionError(f"{what} has returned {work}")

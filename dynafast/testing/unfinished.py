@@ -23,8 +23,10 @@ _CONTAINERS = list, tuple, set, dict
 _END = object()
 
 
-def undone_work(returned: object) -> str | None:
+def undone_work(returned: object, background: list[Any] | None = None) -> str | None:
     """Describe the undone work in a function's result, with the remedy; None if it has none.
+
+    With a list for *background*, work that continues by itself is not undone. Its futures are added to that list.
 
     Raises:
         Exception: the result has a failed assertion, or a future that has failed. Other returned errors are only data.
@@ -49,7 +51,9 @@ def undone_work(returned: object) -> str | None:
                     nested.append(value.result())
                 except Exception as error:  # noqa: BLE001 - a later future may have a failed assertion
                     failures.append(error)
-            else:
+            elif background is not None and _is_future(value):
+                background.append(value)
+            elif background is None or not _is_map_of_pool(value):
                 undone.append(_undone(value))  # closes every coroutine
         values = nested
     if failures and not any(undone):
@@ -68,6 +72,19 @@ def _elements(container: Iterable[object]) -> Iterable[object]:
 
 def _is_future(value: object) -> bool:
     return hasattr(value, "done") and hasattr(value, "result")
+
+
+def _is_map_of_pool(value: object) -> bool:
+    """Whether this is the result of ``Executor.map``, which has submitted all of its calls, unlike other iterators."""
+    return inspect.isgenerator(value) and value.__qualname__.startswith("Executor.map.")
+
+
+def is_queued(future: object) -> bool:
+    """Whether the work of a future still waits for a thread of its pool."""
+    # A future that only mirrors other work, as that of `run_coroutine_threadsafe` does, never says that it is running.
+    # It has a callback, which passes a cancellation on.
+    is_mirror = bool(getattr(future, "_done_callbacks", None))
+    return isinstance(future, Future) and not (is_mirror or future.running() or future.done())
 
 
 def _undone(work: Any) -> str | None:

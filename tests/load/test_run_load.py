@@ -3,7 +3,7 @@
 import asyncio
 import sqlite3
 import threading
-from concurrent.futures import Future, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing
 from functools import partial
 from io import BytesIO
@@ -261,7 +261,7 @@ def test_an_assertion_that_ends_a_thread_fails_the_load(monkeypatch, error, is_a
 @pytest.mark.trio
 @pytest.mark.parametrize(
     ("first_takes_s", "second_at_s", "call_takes_s", "is_late"),
-    [(2.5, 1, 0, False), (5, 1, 0, True), (5, 1, 4, True), (0, 3, 0, True), (0, 3, 1, False)],
+    [(2.5, 1, 0, False), (5, 1, 0, True), (5, 1, 4, True), (0, 3, 0, False), (5, 3, 1, False)],
 )
 async def test_an_event_after_the_load_fails_it(autojump_clock, first_takes_s, second_at_s, call_takes_s, is_late):
     async def kill():
@@ -282,14 +282,63 @@ def test_a_blocking_event_after_the_load_fails_it():
     assert "event list was due" in result.problems[-1]
 
 
-@pytest.mark.parametrize("by_event", [False, True])
-def test_a_load_that_is_cancelled_from_within_has_ended_early(by_event):
-    async def cancel(number=99):
-        if number == 99:
-            raise asyncio.CancelledError
+def test_an_event_may_hand_its_work_to_a_pool():
+    began, released = threading.Barrier(3), threading.Event()
 
-    request, events = (returning(abs), {0.09: cancel}) if by_event else (cancel, {})
-    result = asyncio.run(run_load_async(request, rate=1000, seconds=0.1, events=events))
+    def restart(_node):
+        began.wait(10)
+        released.wait(10)
+
+    def event():
+        work = pool.submit(restart, "n1"), pool.map(restart, ["n2"])
+        began.wait(10)
+        return work
+
+    with ThreadPoolExecutor() as pool:
+        result = run_load(abs, rate=1000, seconds=0.01, concurrency=2, events={0.01: event})
+        released.set()
+    result.assert_sla("p100=10s")
+
+
+@pytest.mark.trio
+async def test_the_future_of_an_event_must_begin_and_must_not_fail(autojump_clock):
+    async def problems(then):
+        future = Future()
+        events = {1: partial(returning(lambda _: future), 0), 2: partial(returning(then), future)}
+        return (await run_load_async(returning(abs), rate=10, seconds=3, events=events)).problems
+
+    assert await problems(Future.set_running_or_notify_cancel) == []
+    assert await problems(lambda future: future.add_done_callback(id)) == []
+    for then in (id, Future.cancel):
+        [problem] = await problems(then)
+        assert "event at 1 s has returned a future that was cancelled or never began" in problem
+    with pytest.raises(OSError, match="no restart"):
+        await problems(lambda future: future.set_exception(OSError("no restart")))
+
+
+async def cancelled_at_five(number=5):
+    if number == 5:
+        future = asyncio.get_running_loop().create_future()
+        future.cancel()
+        await future
+
+
+def test_a_call_that_is_cancelled_fails_alone():
+    load = {"rate": 1000, "seconds": 0.02, "concurrency": 1}
+    on_asyncio = asyncio.run(run_load_async(cancelled_at_five, **load))
+    blocking = run_load(lambda number: asyncio.run(cancelled_at_five(number)), **load)
+    for result in (on_asyncio, blocking):
+        assert (result.errors, result.failed, result.problems) == ({"CancelledError": 1}, 1, [])
+
+
+def test_a_load_can_be_cancelled_from_outside():
+    load = run_load_async(lambda _: asyncio.sleep(60), rate=1000, seconds=60)
+    with pytest.raises(TimeoutError):
+        asyncio.run(asyncio.wait_for(load, 0.05))
+
+
+def test_a_load_whose_event_is_cancelled_has_ended_early():
+    result = asyncio.run(run_load_async(returning(abs), rate=1000, seconds=0.1, events={0.09: cancelled_at_five}))
     with pytest.raises(AssertionError, match="ended early"):
         result.assert_sla("p50=10s")
 
