@@ -16,7 +16,7 @@ from dynafast.copies import exporting
 from dynafast.copies.driver import run
 from dynafast.copies.formats.source import FORMATS
 from dynafast.copies.pipeline import Meter
-from dynafast.errors import ExportFileError
+from dynafast.errors import ExportFileError, UnavailableError
 from dynafast.wording import size_text
 
 # Names under which nobody expects the binary format.
@@ -92,7 +92,12 @@ def export(
     with open_client(at, timeout) as client, reporting() as report, rare_collections():
         meter = Meter("export", report, rate=rate)
         job = exporting.export(file, start, meter, lines=kind == "jsonl", skipped=skipped if skip_unreadable else None)
-        count, warnings = run(job, source=client)
+        try:
+            count, warnings = run(job, source=client)
+        except UnavailableError:
+            if not skip_unreadable:
+                warn("some keys lack a quorum. To save all others, add --skip-unreadable")
+            raise
     for warning in warnings:
         warn(warning)
     size = file.stat().st_size

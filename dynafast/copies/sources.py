@@ -8,6 +8,7 @@ from collections.abc import Callable, Generator, Hashable
 from functools import partial
 from typing import Any
 
+from dynafast._ext.keys import position_of
 from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.items import Items
@@ -15,7 +16,7 @@ from dynafast.client.calls.scan import listed_results
 from dynafast.client.feed import Change, change_of
 from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.scan import RING_SIZE, states_in, unread_error
-from dynafast.client.results import Version
+from dynafast.client.results import GetResult, Version
 from dynafast.copies.archive import AFTER_A_GAP, Row
 from dynafast.copies.formats.rows import ITEMS_FORMAT
 from dynafast.copies.jobs import Job, of_source
@@ -31,7 +32,9 @@ from dynafast.errors import (
     RequestError,
     UnavailableError,
 )
-from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, FEED_KEYS_MAX, Op, cursor_at, cursor_parts
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, FEED_KEYS_MAX, Op, cursor_at, cursor_parts, partition_at
+
+Place = tuple[int, bytes]  # a partition, and an object key in it
 
 
 class StalledError(FeedGapError):
@@ -127,7 +130,7 @@ class RowSource:
     Args:
         cluster: the field of that name in the status.
         prefix, cursor: see `Client.pages`.
-        skipped: is given each partition that cannot be read, whose rest is skipped; None: that is an error.
+        skipped: is given each partition of which keys are left out because they cannot be read; None: that is an error.
 
     Attributes:
         lacks_fences: whether atomic keys were read without their fencing tokens, which earlier releases do not tell.
@@ -144,6 +147,9 @@ class RowSource:
         self._cluster, self._prefix, self._cursor, self._skipped = cluster, prefix, cursor, skipped
         self._has_ended = self._has_gaps = self._is_old = self.lacks_fences = False
         self._has_pages = True
+        self._salvaged: int | None = None  # the partition whose kinds of keys are being read separately
+        self._unlisted: dict[bool, int] = {}  # whether atomic -> the last partition in which that listing has failed
+        self._reported: int | None = None  # the last partition that *skipped* was given
         self.part = 0.0
 
     def read(self) -> Job[Page[list[Row]] | None]:
@@ -154,14 +160,15 @@ class RowSource:
         if partition == count:
             self._has_ended = True
             return Page([], 0, 0, None)
-        try:
-            rows, self._cursor = yield from of_source(self._rows)
-        except UnavailableError as error:
-            if self._skipped is None or error.details.get("partition") != partition:
-                raise
-            self._skipped(partition)
-            rows, self._cursor = [], cursor_at(bytes.fromhex(self._cluster["id"]), partition + 1, b"")
-            self._has_gaps = True
+        if partition != self._salvaged:
+            try:
+                rows, self._cursor = yield from of_source(self._rows)
+            except UnavailableError:
+                if self._skipped is None:
+                    raise
+                self._salvaged = partition
+        if partition == self._salvaged:
+            rows, self._cursor = yield from of_source(partial(self._salvage, partition=partition))
         self._has_ended, self.part = self._cursor is None, partition / count
         size = sum(len(version.value) for row in rows for version in row.versions)
         return Page(rows, len(rows), size, self._cursor and (AFTER_A_GAP if self._has_gaps else self._cursor))
@@ -180,12 +187,75 @@ class RowSource:
             try:
                 return (yield from _rows_with_fences(call, self._prefix, self._cursor))
             except (BadRequestError, RefusedError) as error:
-                if isinstance(error, RefusedError) and error.code not in ("no-feed", "unknown-op"):
+                if not _lacks_states(error):
                     raise
                 self._is_old = True
         page, cursor = yield from call.items(self._prefix, self._cursor, r=None, timeout=None, atomic=True)
         self.lacks_fences |= any(key.startswith(ATOMIC_PREFIX) for key, _ in page)
         return [Row(key, found.versions, found.context) for key, found in page], cursor
+
+    def _salvage(self, call: Call, partition: int) -> Generator[Step, Any, tuple[list[Row], bytes]]:
+        """Return the next rows of a partition that can be read, each kind of key with its own quorum.
+
+        The two scans may stop at different places. The page ends at the earlier one, so that one cursor serves both.
+        """
+        ordinary, ordinary_end = yield from self._listed(call, partition, atomic=False)
+        stored, stored_end = yield from self._listed(call, partition, atomic=True)
+        end = min(ordinary_end, stored_end)
+        rows = [Row(key, found.versions, found.context) for key, found in ordinary if self._place(key) <= end]
+        unread = [key for key, _ in stored if key.startswith(ATOMIC_PREFIX) and self._place(key) <= end]
+        try:
+            yield from _add_atomic_rows(call, unread, rows)
+        except (UnavailableError, BadRequestError, RefusedError) as error:
+            if not isinstance(error, UnavailableError) and not _lacks_states(error):
+                raise
+            self._leave_out(partition)
+        return rows, cursor_at(bytes.fromhex(self._cluster["id"]), *end)
+
+    def _listed(
+        self, call: Call, partition: int, *, atomic: bool
+    ) -> Generator[Step, Any, tuple[list[tuple[bytes, GetResult]], Place]]:
+        """Return the next ordinary keys with their values, or a listing that has the *atomic* ones, and where they end.
+
+        If that fails, this kind is left out for the rest of the partition.
+        """
+        end = partition + 1, b""
+        if self._unlisted.get(atomic) == partition:
+            return [], end
+        call._renew_limit(None)
+        try:
+            # A node raises an r of 1 to the quorum of atomic keys.
+            page, cursor = yield from call.items(
+                self._prefix,
+                self._cursor,
+                r=1 if atomic else None,
+                timeout=None,
+                values=not atomic,
+                atomic=atomic,
+                with_items=True,
+            )
+        except UnavailableError as error:
+            if error.details.get("partition") != partition:
+                raise
+            self._unlisted[atomic] = partition
+            self._leave_out(partition)
+            return [], end
+        return page, end if cursor is None else min(end, cursor_parts(cursor))
+
+    def _place(self, key: bytes) -> Place:
+        position = position_of(key)
+        return partition_at(position, self._cluster["partitions"]), position.to_bytes(8, "big") + key
+
+    def _leave_out(self, partition: int) -> None:
+        self._has_gaps = True
+        if self._skipped is not None and partition != self._reported:
+            self._reported = partition
+            self._skipped(partition)
+
+
+def _lacks_states(error: BadRequestError | RefusedError) -> bool:
+    """Whether an error says that the node runs a release that cannot read atomic keys as the feed does."""
+    return isinstance(error, BadRequestError) or error.code in ("no-feed", "unknown-op")
 
 
 def _rows_of_page(
@@ -222,12 +292,16 @@ def _rows_with_fences(
     listed, cursor, replicas = yield from call._scan(prefix, cursor, None, None, atomic=True, values=True, items=True)
     page = listed_results(listed, replicas, None)
     rows = [Row(key, found.versions, found.context) for key, found in page if not key.startswith(ATOMIC_PREFIX)]
-    unread = [key for key, _ in page if key.startswith(ATOMIC_PREFIX)]
+    yield from _add_atomic_rows(call, [key for key, _ in page if key.startswith(ATOMIC_PREFIX)], rows)
+    return rows, cursor
+
+
+def _add_atomic_rows(call: Call, unread: list[bytes], rows: list[Row]) -> Generator[Step, Any, None]:
+    """Read atomic keys, and add them to *rows*. Those that were read before an error stay there."""
     while unread:
         changes, rest = yield from read_states(call, unread[:FEED_KEYS_MAX])
         unread = unread[FEED_KEYS_MAX:] + rest
         rows += [Row(exported_key(one), one.versions, None, one.fence) for one in changes if one.versions]
-    return rows, cursor
 
 
 def read_states(

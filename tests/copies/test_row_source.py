@@ -7,6 +7,7 @@ import pytest
 from dynafast._ext.keys import item_key
 from dynafast.copies.sources import RowSource
 from dynafast.core.copies.page_reads import _Page
+from dynafast.core.requests import scan
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.sim.workloads.programs import JobProcess, Program
@@ -15,14 +16,14 @@ KEYS = [b"key-%d" % number for number in range(40)]
 
 
 def filled(**options):
-    cluster = ScenarioCluster(nodes=3, build_count=2, **options)
+    cluster = ScenarioCluster(**{"nodes": 3, "build_count": 2} | options)
     cluster.begin()
     Program(cluster.sim, "client").call(lambda call: call.put_many([(key, b"v") for key in KEYS], {}))
     cluster.rest()
     return cluster
 
 
-def read(cluster, monkeypatch, *, prefix=b"", scans_from=None):
+def read(cluster, monkeypatch, *, prefix=b"", scans_from=None, skipped=None):
     """Return all rows, and how many requests of each kind they took. It scans from the page *scans_from* on."""
     ops, rows = Counter(), []
 
@@ -36,7 +37,7 @@ def read(cluster, monkeypatch, *, prefix=b"", scans_from=None):
             pages += 1
 
     status = cluster.ok(cluster.sim.running[0], Op.STATUS, None)
-    source = RowSource(status["cluster"], prefix)
+    source = RowSource(status["cluster"], prefix, skipped=skipped)
     with monkeypatch.context() as patched:
         patched.setattr(Program, "sending", lambda _program, request, _address: ops.update([request.op]))
         assert JobProcess(job(), cluster.sim, cluster.sim).wait("test").error is None
@@ -75,6 +76,38 @@ def test_an_export_needs_only_a_majority_whatever_the_write_quorum(monkeypatch, 
     rows, ops = read(cluster, monkeypatch)
     assert [row.key for row in rows] == sorted(KEYS)
     assert bool(ops[Op.SCAN]) is scans
+
+
+def test_one_of_two_replicas_proves_that_there_is_no_atomic_key(monkeypatch):
+    cluster = filled(nodes=2, replicas=2, r=1, w=2)
+    cluster.take_down(cluster.hosts[1])
+    assert [row.key for row in read(cluster, monkeypatch)[0]] == sorted(KEYS)
+
+
+@pytest.mark.parametrize(
+    ("options", "down", "readable"),
+    [
+        ({"nodes": 2, "replicas": 2, "r": 1, "w": 2}, 1, "ordinary"),
+        ({"r": 1, "w": 3}, 2, "ordinary"),
+        ({"r": 3, "w": 1}, 1, "atomic"),
+    ],
+)
+def test_skipping_saves_each_kind_of_key_that_has_its_quorum(monkeypatch, options, down, readable):
+    monkeypatch.setattr(scan, "READ_COUNT", 3)
+    monkeypatch.setattr(scan, "IDLE_COUNT", 3)
+    monkeypatch.setattr(scan, "EXAMINED_MAX", 3)
+    cluster, skipped = filled(**options), []
+    host, item = cluster.hosts[0], item_key(b"cart", b"item")
+    cluster.put(host, item, b"v")
+    for key in (*KEYS[:10], item):
+        assert cluster.change(host, key, "set", b"v")[0] == Op.OK
+    cluster.rest()
+    for lost in cluster.hosts[-down:]:
+        cluster.take_down(lost)
+    rows, _ = read(cluster, monkeypatch, skipped=skipped.append)
+    expected = [*KEYS, item] if readable == "ordinary" else [ATOMIC_PREFIX + key for key in (*KEYS[:10], item)]
+    assert [row.key for row in rows] == sorted(expected)
+    assert skipped == sorted(set(skipped)) != []
 
 
 def test_a_node_that_does_not_tell_its_time_is_scanned(monkeypatch):

@@ -9,7 +9,8 @@ import pytest
 from dynafast import UnavailableError
 from dynafast.access import Level
 from dynafast.cli.main import main
-from dynafast.copies.sources import RowSource
+from dynafast.client.calls import Call
+from dynafast.copies import sources
 from dynafast.testing import Cluster
 from tests.cluster.command import run, said
 from tests.dynamodb.service import TABLE, item
@@ -112,17 +113,22 @@ def test_json_lines_that_are_cut_between_two_lines_fail(cluster, db, tmp_path):
 
 
 def test_json_lines_that_have_skipped_keys_fail(cluster, db, tmp_path, monkeypatch):
-    rows = RowSource._rows
+    scan = Call._scan
 
-    def first_partition_unreadable(source, call):
-        if source._cursor is None:
+    def first_partition_unreadable(call, prefix, cursor, *given, **options):
+        if cursor is None:
             raise UnavailableError("no quorum", {"partition": 0})
-        return rows(source, call)
+        return scan(call, prefix, cursor, *given, **options)
+
+    def without_pages(*_given):
+        yield from ()
 
     file = tmp_path / "all.jsonl"
     create(db, "gaps", ITEMS[:1])
-    monkeypatch.setattr(RowSource, "_rows", first_partition_unreadable)
-    assert main(["export", str(file), "--skip-unreadable", "--at", cluster.addresses[0]]) == 4
+    with monkeypatch.context() as patched:
+        patched.setattr(sources, "_rows_of_page", without_pages)
+        patched.setattr(Call, "_scan", first_partition_unreadable)
+        assert main(["export", str(file), "--skip-unreadable", "--at", cluster.addresses[0]]) == 4
     status, text = said(run(cluster, "import", file, "--table", "gaps", "--as", "gaps-copy"))
     assert (status, "--skip-unreadable" in text) == (4, True), text
 

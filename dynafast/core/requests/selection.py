@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from dynafast._ext.keys import item_start
-from dynafast._ext.request.counting import majority
+from dynafast._ext.request.counting import majority, overlapping
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.requests.rights import ITEM_MARKS, item_prefixes, narrowed, narrowed_items, stored_prefixes
 from dynafast.errors import BadRequestError
@@ -109,11 +109,20 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
 
 
 def _quorum(options: dict[str, object], facts: ClusterFacts, *, atomic: bool, only_atomic: bool) -> int:
-    """Return how many replicas must respond. Fewer than a majority could all have missed an atomic key."""
+    """Return how many replicas must respond, which is enough for each kind of key that the scan lists."""
     need = options.get("r", 1 if only_atomic else facts.read_quorum)
     if not is_uint(need) or not 1 <= need <= facts.replicas:
         raise BadRequestError(f"r must be in 1..{facts.replicas}")
-    return max(need, majority(facts.replicas)) if atomic or only_atomic else need
+    return max(need, atomic_quorum(facts)) if atomic or only_atomic else need
+
+
+def atomic_quorum(facts: ClusterFacts) -> int:
+    """Return the fewest replicas that cannot all have missed an atomic key, which a majority has agreed on.
+
+    That is one of two, or two of three. With regions it is a majority, since a smaller quorum counts only local seats.
+    """
+    agreed = majority(facts.replicas)
+    return agreed if facts.regions else overlapping(agreed, facts.replicas)
 
 
 def _place(cursor: object, facts: ClusterFacts) -> Place:

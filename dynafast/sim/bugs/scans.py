@@ -17,6 +17,6 @@ BUGS = {
         "scan-without-the-seat-of-a-leaving-node", ("story: no quorum",), around(Scans, "_page", _shrink_to_hosts)
     ),
     "atomic-scan-counts-r": Bug(
-        "atomic-scan-at-a-stale-replica", ("story: no majority",), instead(selection, "majority", lambda _replicas: 1)
+        "atomic-scan-at-a-stale-replica", ("story: no majority",), instead(selection, "atomic_quorum", lambda _facts: 1)
     ),
 }
