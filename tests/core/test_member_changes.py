@@ -7,8 +7,11 @@ from typing import Any
 
 import pytest
 
+from dynafast.core.cluster import state
+from dynafast.core.cluster.entries import started_again
 from dynafast.core.cluster.identity import load_entries
 from dynafast.core.cluster.seats import Seat
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.join import inherit
 from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.transfer.receiver import TransferReceiver
@@ -554,16 +557,15 @@ def test_a_host_is_replaced_whole_or_not_at_all(key):
         assert len(seed.node.cluster.members()) == 2
 
 
-@pytest.mark.parametrize(("name", "outcome"), [("n3-0", Op.ERROR), ("n3-2", Op.OK), ("neighbour", Op.OK)])
-def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced_it(name, outcome):
+@pytest.mark.parametrize(("name", "means_host"), [("n3-0", True), ("n3-2", False), ("neighbour", False)])
+def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced_it(name, means_host):
     cluster = Cluster(4)
     kill(cluster, cluster.members[3])
     assert ask(cluster, 0, Op.REMOVE, "n3", False)[0] == Op.OK
     cluster.add(name, host="n3")
     cluster.run_until(lambda: at_rest(cluster))
-    assert ask(cluster, 0, Op.LEAVE, "n3")[0] == outcome
-    assert ask(cluster, 0, Op.REMOVE, "n3", True)[0] == outcome
-    means_host = outcome == Op.ERROR
+    code = "unknown-node" if means_host else "name-taken"
+    assert ask(cluster, 0, Op.LEAVE, "n3")[2] == ask(cluster, 0, Op.REMOVE, "n3", True)[2] == code
     assert ("former" not in ask(cluster, 0, Op.WEIGHT, "n3", 2)[4]) == means_host
     assert (ask(cluster, 0, Op.PLAN, {"change": "leave", "name": "n3"})[0] == Op.OK) == means_host
 
@@ -583,6 +585,47 @@ def test_a_repeated_leave_spares_the_nodes_that_ran_beside_the_former_one(name):
         assert message.endswith(f"name each of them: {name}")
     assert ask(cluster, 0, Op.PLAN, {"change": "leave", "name": name})[0] == Op.OK
     assert neighbour.node.cluster.own.status is Status.UP
+
+
+@pytest.mark.parametrize(
+    ("name", "arrival"), [("n3-0", "joins"), ("n3-0", "joins with 0.4.0"), ("neighbour", "joins"), ("mover", "moves")]
+)
+def test_a_name_is_ambiguous_if_nodes_have_come_to_its_host_since_it_left(monkeypatch, name, arrival):
+    cluster = Cluster(4)
+    leaver = cluster.members[3]
+    former = leaver.node.cluster.own.id.hex()
+    if arrival == "moves":
+        newcomer = cluster.add(name)
+        cluster.run_until(lambda: at_rest(cluster))
+    assert ask(cluster, 0, Op.LEAVE, "n3")[0] == Op.OK
+    cluster.run_until(lambda: leaver.node.ended == "left" and at_rest(cluster))
+    if arrival == "joins with 0.4.0":
+        monkeypatch.setattr(state, "arrived_at_host", lambda entry, _others: entry)
+    if arrival == "moves":
+        cluster.kill(newcomer)
+        cluster._boot(newcomer, started_again(newcomer.node.cluster.own, b"moved---", host="n3"))
+    else:
+        newcomer = cluster.add(name, host="n3")
+    cluster.run_until(lambda: at_rest(cluster))
+    cluster.kill(newcomer)
+    cluster.restart(newcomer)
+    cluster.run_until(lambda: at_rest(cluster))
+    for command, op, fields in (("leave", Op.LEAVE, ()), ("remove", Op.REMOVE, (True,))):
+        _, _, code, message, details = ask(cluster, 0, op, "n3", *fields)
+        assert (code, details) == ("name-taken", {"name": "n3", "nodes": [name]})
+        assert f"run: dynafast {command} {former}." in message
+        assert message.endswith(f"run: dynafast {command} {name}")
+        assert ask(cluster, 0, op, former, *fields)[0] == Op.OK
+    assert newcomer.node.cluster.own.status is Status.UP
+
+
+def test_a_node_survives_its_own_entry_as_an_earlier_release_passes_it_on():
+    cluster = Cluster(3)
+    worker = cluster.add("m-0", host="m")
+    own = worker.node.cluster.own
+    assert own.follows == ()
+    worker.node.runner.component(Incarnations).hear(replace(own, follows=None))
+    assert worker.node.ended is None
 
 
 def test_the_name_of_a_node_that_has_left_means_the_workers_that_start_at_its_address(monkeypatch):

@@ -71,3 +71,26 @@ def test_a_node_joins_although_one_member_is_down():
     cluster.run_until(lambda: joiner.node.cluster.own.status is Status.UP)
     assert joiner.node.cluster.own.seats
     assert all(event != "node.unreached" for event, _ in joiner.events)
+
+
+def test_a_worker_joins_while_every_other_host_is_dead():
+    cluster = Cluster(2)
+    cluster.kill(cluster.members[1])
+    worker = cluster.add("worker", host="n0")
+    run_ms(cluster, 6_000)
+    assert worker.node.cluster.own.seats
+    assert all(event != "node.unreached" for event, _ in worker.events)
+
+
+def test_a_worker_that_alone_is_cut_off_from_the_other_hosts_does_not_take_them_for_dead(monkeypatch):
+    def reachable(links):
+        own, entries = links._cluster.own, links._cluster.membership.entries
+        return {id: address for id, address in wanted(links).items() if {own.name, entries[id].name} != cut}
+
+    cut, wanted = {"worker", "n1"}, Links.wanted
+    monkeypatch.setattr(Links, "wanted", reachable)
+    cluster = Cluster(2)
+    worker = cluster.add("worker", host="n0")
+    run_ms(cluster, 6_000)
+    assert not worker.node.cluster.own.seats
+    assert any(event == "node.unreached" for event, _ in worker.events)

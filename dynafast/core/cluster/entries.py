@@ -8,7 +8,7 @@ May not: read a clock, send anything, or decide anything about data.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, Self, TypeGuard
 
 from xxhash import xxh3_64_intdigest
@@ -111,6 +111,8 @@ class Entry:
         seats: the seats that the node serves or has given away, as `dynafast.core.cluster.seats.pack` writes them.
         incarnation: 8 random bytes, drawn at every start.
         earlier: the starts before this one, as the data directory had them.
+        follows: the ids of the nodes with the name of this node's host that had gone when this node came to the host.
+            None: unknown. Earlier releases drop this field when they pass an entry on, so comparisons ignore it.
     """
 
     id: bytes
@@ -125,6 +127,7 @@ class Entry:
     seats: bytes = b""
     incarnation: bytes = b""
     earlier: tuple[Earlier, ...] = ()
+    follows: tuple[bytes, ...] | None = field(default=None, compare=False)
 
     @property
     def start(self) -> Start:
@@ -145,7 +148,7 @@ class Entry:
 
     def to_wire(self) -> dict[str, object]:
         """Return the map that is sent to other nodes and stored."""
-        return {
+        fields: dict[str, object] = {
             "id": self.id,
             "name": self.name,
             "address": self.address,
@@ -159,6 +162,9 @@ class Entry:
             "incarnation": self.incarnation,
             "earlier": [list(start) for start in self.earlier],
         }
+        if self.follows is not None:
+            fields["follows"] = list(self.follows)
+        return fields
 
     @classmethod
     def from_wire(cls, fields: Mapping[str, Any]) -> Self:
@@ -182,6 +188,7 @@ class Entry:
                 seats=fields["seats"],
                 incarnation=start.incarnation,
                 earlier=start.earlier,
+                follows=tuple(fields["follows"]) if "follows" in fields else None,
             )
         except (KeyError, TypeError, ValueError) as error:
             raise PeerProtocolError(f"malformed member entry: {error}") from error
@@ -193,6 +200,7 @@ class Entry:
             and all(is_label(text) for text in (entry.name, entry.zone, entry.host))
             and all(is_uint(number) for number in (entry.weight, entry.version))
             and entry.weight > 0
+            and all(map(is_node_id, entry.follows or ()))
         ):
             raise PeerProtocolError("malformed member entry: a field has the wrong type or is out of range")
         return entry
@@ -212,6 +220,17 @@ def started_again(last: Entry, incarnation: bytes, **changes: object) -> Entry:
     earlier = [*last.earlier, Earlier(last.generation, last.version, last.incarnation)][-EARLIER_MAX:]
     start = Start(generation=last.generation + 1, version=1, incarnation=incarnation, earlier=tuple(earlier))
     return Entry.from_wire({**last.to_wire(), **changes, "version": 1, **start.to_wire()})
+
+
+def arrived_at_host(entry: Entry, others: Iterable[Entry]) -> Entry:
+    """Return the entry of a node that is new on its host, with the former nodes that it `Entry.follows`.
+
+    A node with the name of its host needs no such list, since that name means the node itself.
+    """
+    if entry.name == entry.host:
+        return replace(entry, follows=None)
+    gone = sorted(other.id for other in others if other.name == entry.host and not other.member)
+    return replace(entry, follows=tuple(gone))
 
 
 def later(ours: Entry, theirs: Entry) -> Entry:

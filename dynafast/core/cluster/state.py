@@ -23,7 +23,7 @@ from dynafast._ext.clock import Clock
 from dynafast._ext.data.replica import MODE_NONE, Replica
 from dynafast._ext.request.view import Peer, View
 from dynafast.core.cluster import identity
-from dynafast.core.cluster.entries import Entry, Membership
+from dynafast.core.cluster.entries import Entry, Membership, arrived_at_host
 from dynafast.core.cluster.identity import ClusterFacts, Given
 from dynafast.core.cluster.placement import Member, Placement
 from dynafast.core.cluster.regions import Placements, in_turns, place_regions
@@ -72,6 +72,7 @@ class Report(NamedTuple):
         sequence: how often its store has changed since its start; None: unknown.
         warnings: what an operator must fix or know about.
         space: that of its disk; None: unknown.
+        reached_hosts: how many hosts it reaches, including its own.
     """
 
     keys: int | None
@@ -79,6 +80,7 @@ class Report(NamedTuple):
     sequence: int | None
     warnings: list[str]
     space: Space | None = None
+    reached_hosts: int = 1
 
     @property
     def is_nearly_full(self) -> bool:
@@ -133,7 +135,6 @@ class ClusterState:
         observer: Observer,
     ) -> None:
         self.facts = facts
-        self.own = own
         self.store = store
         self.replica = replica
         self.clock = clock
@@ -145,7 +146,11 @@ class ClusterState:
         self._observer = observer
         remembered = {entry.id: entry for entry in identity.load_entries(store)}
         self.before = remembered.get(own.id, own)
-        self.membership = Membership([*(entry for entry in remembered.values() if entry.id != own.id), own])
+        others = [entry for entry in remembered.values() if entry.id != own.id]
+        if not own.earlier or own.host != self.before.host:
+            own = arrived_at_host(own, others)
+        self.own = own
+        self.membership = Membership([*others, own])
         self.given = identity.load_given(store)
         self.peers: dict[bytes, Peer] = {}
         self.reports: dict[bytes, Report] = {}

@@ -211,9 +211,11 @@ class FailureDetector(BackgroundTask):
                 number if is_uint(number := result.get(name)) else None for name in ("keys", "bytes", "sequence")
             )
             warnings, space = told_sentences(result.get("warnings")), space_from_wire(result.get("disk"))
-            self.cluster.hear(watch.peer.id, Report(keys, size, sequence, warnings, space))
+            monitor = self.runner.component(HealthMonitor)
+            monitor.hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
+            reached_hosts = monitor.hosts_reached_by(watch.peer)
+            self.cluster.hear(watch.peer.id, Report(keys, size, sequence, warnings, space, reached_hosts))
             watch.peer.full = result.get("full") is True
-            self.runner.component(HealthMonitor).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
             self.runner.component(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.component(Doubt).hear(watch.peer, result, requested_ns)
             self.runner.component(HintReports).hear(watch.peer, result, requested_ns)

@@ -108,6 +108,11 @@ class HealthMonitor(BackgroundTask):
             case _:
                 self._reports.pop(peer.id, None)
 
+    def hosts_reached_by(self, peer: Peer) -> int:
+        """Return how many hosts a peer has said that it reaches. One that has not said so counts only its own."""
+        report = self._reports.get(peer.id)
+        return 1 if report is None else report.hosts
+
     def redis_ports(self) -> dict[str, int]:
         """Return the ports on which this node listens for Redis clients, by the names of their settings."""
         ports = {}

@@ -34,7 +34,7 @@ from dynafast.core.cluster.seats import SeatMap
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.leave import Leave
-from dynafast.core.membership.names import former_node, node_named, unknown_node
+from dynafast.core.membership.names import check_repetition, former_node, node_named, unknown_node
 from dynafast.errors import (
     BadRequestError,
     DynafastError,
@@ -105,11 +105,18 @@ class MemberChanges(BackgroundTask):
         return entry
 
     def _already(
-        self, name: str, connection: Connection, id: int, result: dict[str, object], again: Callable[[], None]
+        self,
+        command: str,
+        name: str,
+        connection: Connection,
+        id: int,
+        result: dict[str, object],
+        again: Callable[[], None],
     ) -> None:
         """Respond that a node has left or was removed already, unless others know a new node of that name.
 
         Args:
+            command: ``leave`` or ``remove``.
             name: the name in the request.
             connection: where to respond.
             id: the id of the request.
@@ -128,8 +135,10 @@ class MemberChanges(BackgroundTask):
                 gone = self._named(name)
                 if gone.member:
                     again()
-                else:  # the node that was asked first may have been lost before it told the others
-                    self.runner.component(Gossip).tell_removed(gone, told)
+                    return
+                check_repetition(self.cluster, name, gone, command)
+                # The node that was asked first may have been lost before it told the others.
+                self.runner.component(Gossip).tell_removed(gone, told)
             except RequestError as error:
                 _fail(connection, id, error)
 
@@ -184,7 +193,7 @@ class MemberChanges(BackgroundTask):
         """LEAVE [name] -> {}. A leave that was accepted already is accepted again."""
         entry = self._named(fields[0])
         if not entry.member:
-            self._already(fields[0], connection, id, {}, lambda: self._leave(connection, id, fields))
+            self._already("leave", fields[0], connection, id, {}, lambda: self._leave(connection, id, fields))
             return
         if self._pass_on(entry, connection, id, Op.LEAVE, fields):
             return
@@ -249,7 +258,8 @@ class MemberChanges(BackgroundTask):
             raise BadRequestError("REMOVE must be [name, whether to accept losses]")
         entry = self._named(fields[0])
         if not entry.member:
-            self._already(fields[0], connection, id, {"lost": []}, lambda: self._remove(connection, id, fields))
+            again = partial(self._remove, connection, id, fields)
+            self._already("remove", fields[0], connection, id, {"lost": []}, again)
             return
         if entry.id == self.cluster.own.id:
             raise RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive")

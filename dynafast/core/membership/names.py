@@ -5,6 +5,9 @@ once db1 has left, the name db1 does not come to mean db1-2, which was started w
 
 A successor can take the name over, though. That is a new node of that name, or a service of that name with workers,
 as after ``serve --workers 2 --replace db1``. Such a service has no other name than that of its host.
+
+If other nodes have come to the host db1 since the node db1 left, ``leave db1`` may be a repetition, or may be meant for
+the rebuilt machine. Acting on the wrong one would do harm, and so would a success for the wrong one. So it is refused.
 """
 
 from collections.abc import Sequence
@@ -45,6 +48,31 @@ def _is_succeeded_by_workers(former: Entry, on_host: Sequence[Entry]) -> bool:
     if former.status is Status.LEFT:
         return any(worker.address == former.address for worker in workers)
     return any(worker_index(worker.name, former.name) == 0 for worker in workers)
+
+
+def check_repetition(cluster: ClusterState, name: str, former: Entry, command: str) -> None:
+    """Raise RefusedError unless a ``leave`` or ``remove`` of *name* can only mean the *former* node."""
+    namesakes = {entry.id for entry in cluster.membership.entries.values() if entry.name == name}
+    on_host = sorted((entry for entry in cluster.members() if entry.host == name), key=lambda entry: entry.name)
+    if any(_has_come_after(entry, namesakes) for entry in on_host):
+        for_host = " && ".join(f"dynafast {command} {entry.name}" for entry in on_host)
+        raise RefusedError(
+            f"nothing was changed, because {name} is ambiguous: a node of that name has left or was removed, and other "
+            f"nodes have joined the host {name} since. For the former node, run: dynafast {command} {former.id.hex()}. "
+            f"For the host, run: {for_host}",
+            {"name": name, "nodes": [entry.name for entry in on_host]},
+            code="name-taken",
+        )
+
+
+def _has_come_after(member: Entry, namesakes: set[bytes]) -> bool:
+    """Whether *member* came to its host when all nodes with the name of that host had gone.
+
+    A node that joined under an earlier release does not say so. Then only a service with workers counts as a successor.
+    """
+    if member.follows is None:
+        return worker_index(member.name, member.host) == 0
+    return namesakes <= set(member.follows)
 
 
 def unknown_node(name: str) -> RefusedError:
