@@ -20,7 +20,7 @@ COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
 REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
     print(*tomllib.load(open("pyproject.toml", "rb"))$(1), sep="\n")'
 
-.PHONY: build demo test test-slow test-all lint client reference screenshot site sanitize soak bench bench-paper wheels clean
+.PHONY: build demo test test-slow test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
 .DEFAULT_GOAL := build
 
 # Everything for development. `make demo` and `make test` install and compile only what they need.
@@ -123,6 +123,11 @@ sanitize: build
 MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
+
+# Which bugs of one line do the simulator's runs in CI find? MUTANTS="--help" lists the options.
+MUTANTS ?=
+mutants: $(VENV)/built $(VENV)/test
+	@$(BIN)/python -m tests.mutants $(MUTANTS)
 
 # Measures and regenerates the published results: 85 minutes on an idle machine, and over two hours more for churn.
 # CHURN=mass-expiry leaves out the two long parts of churn, and QUICK=--quick takes minutes.
