@@ -25,18 +25,16 @@ def places(cluster: Cluster) -> dict[str, str]:
     return {f"127.0.0.1:741{number}": node.address for number, node in enumerate(cluster.nodes, 1)}
 
 
-def test_the_tutorial_keeps_a_shop_through_a_crash_a_partition_and_a_mistake(tmp_path: Path) -> None:
-    here = {f"127.0.0.1:{port}": free_address() for port in (7411, 7412, 7413, 8080)}
-    here["--port 8080"] = f"--port {here['127.0.0.1:8080'].rpartition(':')[2]}"
-    here["dynafast web"] = "dynafast web --listen 127.0.0.1:0"
+def test_the_tutorial_keeps_a_shop_through_a_crash_a_split_and_a_mistake(tmp_path: Path) -> None:
+    shop = free_address()
+    here = {"127.0.0.1:8080": shop, "--port 8080": f"--port {shop.rpartition(':')[2]}"}
     pages: list[tuple[int, str]] = []
 
     with Typist(tmp_path, here) as reader:
 
         def open_page() -> None:
-            (address,) = re.findall(r"^ready (http://\S+)$", "\n".join(map(Path.read_text, said_by(tmp_path))), re.M)
             for path in ("/", "/metrics"):
-                answer = httpx.get(f"{address}{path}", timeout=30)
+                answer = httpx.get(reader.placed(f"http://127.0.0.1:7480{path}"), timeout=30)
                 pages.append((answer.status_code, answer.text))
 
         said = reader.follow("docs/guide/tutorial.md", {**INSTALLED, "uvicorn": open_page})
@@ -50,17 +48,11 @@ def test_the_tutorial_keeps_a_shop_through_a_crash_a_partition_and_a_mistake(tmp
 
 
 def test_the_readme_works_from_python_and_redis_cli(tmp_path: Path) -> None:
-    here = {f"127.0.0.1:{port}": free_address() for port in (7411, 6379)}
-    here["dynafast serve"] = f"dynafast serve --listen {here['127.0.0.1:7411']}"
-    here["redis-cli"] = f"redis-cli -u redis://{here['127.0.0.1:6379']}"
-    with Typist(tmp_path, here) as reader:
-        said = reader.follow("README.md", {"make ": SKIP})
+    with Typist(tmp_path, {}) as reader:
+        said = reader.follow("README.md", {"make ": SKIP, **INSTALLED})
     assert {command.split()[0] for command in said} == {"dynafast", "redis-cli", "kill"}
-    assert not (tmp_path / "n1").exists()
-
-
-def said_by(folder: Path) -> list[Path]:
-    return sorted(folder.glob("said-*"))
+    (data,) = re.findall(r"^data +(\S+)", said["dynafast dev &"], re.M)
+    assert not Path(data).exists()
 
 
 @pytest.mark.parametrize("page", [f"docs/guide/{name}.md" for name in ("modelling", "client", "items", "counters")])

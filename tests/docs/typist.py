@@ -3,7 +3,7 @@
 A page marks its commands by four spaces (seven in a numbered list), or by a block ``console``, and its programs by a
 block ``python``. A comment behind a ``print`` of a program says what the program prints there, and ``# prints`` behind
 a command names a line of its output. A program whose first line is a comment such as ``# shop.py`` is saved under that
-name instead of run.
+name instead of run. ``dynafast dev &`` gets free ports, which then stand for its usual ones.
 """
 
 import os
@@ -27,6 +27,9 @@ def SKIP() -> None:  # noqa: N802 - a constant
 
 
 _EXAMPLE = re.compile(r"^```(?P<kind>python|console)\n(?P<block>.*?)^```$|^( {4}| {7})(?P<line>\S.*?)$", re.M | re.S)
+_DEV = "dynafast dev &"
+# What ``dynafast dev`` calls a server -> its usual port.
+_DEV_PORTS = {"n1": 7411, "n2": 7412, "n3": 7413, "Redis": 6379, "dashboard": 7480}
 _PRINTED = re.compile(r"\bprint\(.*\)  # (.*)$", re.M)
 
 
@@ -91,6 +94,8 @@ class Typist:
 
     def type(self, command: str) -> str:
         """Type a command and return what it prints. One that ends with ``&`` must say that it is ready."""
+        if command == _DEV:
+            return self._start_dev()
         self._count += 1
         said, status = self._folder / f"said-{self._count}", self._folder / f"status-{self._count}"
         assert self._shell.stdin is not None
@@ -104,6 +109,16 @@ class Typist:
         if expected := command.partition("  # prints ")[2]:
             assert expected in said.read_text().splitlines(), (command, said.read_text())
         return said.read_text()
+
+    def _start_dev(self) -> str:
+        """Start a local cluster on free ports, and direct all later commands and programs to it."""
+        said = self.type("dynafast dev --free-ports &")
+        addresses = dict(re.findall(r"^(\w+) +(?:http://)?(127\.0\.0\.1:\d+)", said, re.M))
+        self._places |= {f"127.0.0.1:{port}": addresses[name] for name, port in _DEV_PORTS.items()}
+        self._places["redis-cli"] = f"redis-cli -u redis://{addresses['Redis']}"
+        self._environment["DYNAFAST_AT"] = addresses["n1"]
+        self.type("export DYNAFAST_AT=127.0.0.1:7411")
+        return said
 
     def _await_ready(self, command: str, said: Path, process: Path) -> None:
         """Wait until a job says that it is ready. If it ends or hangs instead, fail with its output and all logs."""
