@@ -88,7 +88,7 @@ def _overload(found: Found) -> str:
             )
         else:
             capacity = rounded(curve["capacity"], 3)
-            sentences.append(f"At {point['factor']:g} times its own limit, {name} goes from {capacity} to {served}.")
+            sentences.append(f"{name} goes from {capacity} to {served}.")
     return " ".join(sentences)
 
 

@@ -168,7 +168,7 @@ def test_wheel_runs_the_guide_to_benchmarks(home: Path, tmp_path: Path, *, tls: 
     guide = re.sub(r"p99\.9=\d+ms", "p90=60s", (ROOT / "docs/guide/testing.md").read_text(encoding="utf-8"))
     blocks = re.findall(r"(?s)```\w+\n(.*?)```", guide)
     (commands,) = [block for block in blocks if block.startswith("dynafast bench")]
-    (test,) = [block for block in blocks if "when_a_node_dies" in block]
+    tests = "\n".join(block for block in blocks if "run_load(" in block)
     light = ["--records=50", "--seconds=0.2", "--warmup=0", "--rate=100"]
     with Cluster(1, keys=tls) as cluster:
         at, temporary = cluster.addresses[0], "--nodes=1"
@@ -184,6 +184,6 @@ def test_wheel_runs_the_guide_to_benchmarks(home: Path, tmp_path: Path, *, tls: 
     _closure("pytest", needed)
     for found in needed.values():
         _copy_distribution(found, tmp_path)
-    test = test.replace("rate=200, seconds=5, events={2:", "rate=50, seconds=1, events={0.4:")
-    (tmp_path / "test_sla.py").write_text(f"import pytest\npytestmark = pytest.mark.dynafast(keys={tls})\n{test}")
-    assert "1 passed" in _call("python", "-m", "pytest", "test_sla.py", cwd=tmp_path, path=home / "bin")
+    tests = tests.replace("rate=200, seconds=5, events={2:", "rate=50, seconds=1, events={0.4:")
+    (tmp_path / "test_sla.py").write_text(f"import pytest\npytestmark = pytest.mark.dynafast(keys={tls})\n{tests}")
+    assert "2 passed" in _call("python", "-m", "pytest", "test_sla.py", cwd=tmp_path, path=home / "bin")
