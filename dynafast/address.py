@@ -22,6 +22,9 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
+DEFAULT_ADDRESS = Address("127.0.0.1", 7411)
+
+
 def host_of(address: str) -> str:
     """Return the host of ``HOST:PORT`` or ``[IPV6]:PORT``, without brackets. The address is not validated."""
     return address.rpartition(":")[0].strip("[]")

@@ -9,6 +9,7 @@ May not: read any file but the TOML file that it is told to read.
 
 import codecs
 import json
+import os
 import re
 import unicodedata
 from collections.abc import Callable, Mapping
@@ -17,7 +18,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, cast
 
-from dynafast.address import Address, parse_address, split_addresses
+from dynafast.address import DEFAULT_ADDRESS, Address, parse_address, split_addresses
 from dynafast.errors import ConfigError
 from dynafast.limits import (
     MEMORY_DEFAULT_MIB,
@@ -27,17 +28,17 @@ from dynafast.limits import (
     SEATS_MAX_COUNT,
     WEIGHT_MAX,
 )
+from dynafast.paths import with_home
 from dynafast.protocol import LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
+from dynafast.wording import parse_duration
 
-DEFAULT_PORT = 7411
-DEFAULT_ADDRESS = Address("127.0.0.1", DEFAULT_PORT)
+DEFAULT_PORT = DEFAULT_ADDRESS.port
 DURABILITIES = ("group", "interval")
 SOCKETS = ("auto", "reactor", "streams")
 IF_REMOVED = ("fail", "halt", "idle")
 CACHE_MAX_MIB = 1024 * 1024
 WORKERS_MAX_COUNT = 256
 
-_UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 _YEAR_S = 365 * 86_400
 _WILDCARDS = frozenset({"0.0.0.0", "::", "0::0"})  # noqa: S104 - only compared with
 
@@ -76,12 +77,12 @@ def _memory(setting: str, value: object) -> int:
 
 def duration_s(text: str) -> int:
     """Return the seconds of a duration such as ``24h``, which `check_duration` has checked."""
-    return int(text[:-1]) * _UNITS_S[text[-1]]
+    return round(parse_duration(text) or 0)
 
 
 def check_duration(setting: str, value: object) -> str:
     """Return *value* if it is a duration such as ``24h``. Raises ConfigError."""
-    if not isinstance(value, str) or not re.fullmatch(r"[1-9][0-9]{0,4}[smhd]", value) or duration_s(value) > _YEAR_S:
+    if not isinstance(value, str) or not 1 <= (parse_duration(value) or 0) <= _YEAR_S:
         raise ConfigError(f"{setting} must be a duration from 1s to 365d, such as 30m, 24h or 7d, got {value!r}")
     return value
 
@@ -428,11 +429,16 @@ class Setting:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """All settings that ``dynafast serve`` was given. ``sources`` has an entry for every name in `SETTINGS`."""
+    """All settings that ``dynafast serve`` was given.
+
+    ``sources`` has an entry for every name in `SETTINGS`. ``warnings`` are about values that may not mean what the user
+    thinks.
+    """
 
     node: NodeConfig
     cluster: ClusterWish
     sources: Mapping[str, Setting]
+    warnings: tuple[str, ...] = ()
 
     def effective(self, cluster: ClusterConfig, *, name: str, host: str, advertise: Address) -> dict[str, Setting]:
         """Return every setting with the value that is in force on a running node.
@@ -597,7 +603,8 @@ def load(flags: Mapping[str, object], *, environ: Mapping[str, str], file: Path 
     """
     if file is None and environ.get("DYNAFAST_CONFIG"):
         file = Path(environ["DYNAFAST_CONFIG"])
-    in_file = {} if file is None else read_file(file)
+    in_file = {} if file is None else read_file(with_home(file))
+    warnings: list[str] = []
     values: dict[str, Any] = {}
     sources: dict[str, Setting] = {}
     defaults = {field.name: field.default for field in fields(NodeConfig)}
@@ -619,7 +626,21 @@ def load(flags: Mapping[str, object], *, environ: Mapping[str, str], file: Path 
             values[name] = option.parse(name, given)
         except ConfigError as error:
             raise ConfigError(f"{error} (from {place})") from None
+        if isinstance(values[name], Path):
+            values[name] = with_home(str(given))
+            warnings += _literal_home(name, str(given))
         sources[name] = Setting(value=_plain(values[name]), source=source)
     if "data" not in values:
         raise ConfigError("data must be given: --data DIR, DYNAFAST_DATA, or data in the config file")
-    return _settings(values, sources)
+    return replace(_settings(values, sources), warnings=tuple(warnings))
+
+
+def _literal_home(setting: str, path: str) -> list[str]:
+    """Return a warning if `with_home` has left the ``~`` of a path alone, because that path exists."""
+    meant = os.path.expanduser(path)
+    if meant == path or not os.path.lexists(path):
+        return []
+    return [
+        f"{names_of(setting)[0]} is {os.path.abspath(path)}, because that exists, and not {meant}. "
+        "To use the home directory, stop the node and move it there"
+    ]

@@ -1,8 +1,62 @@
-"""What a token says about itself. Only nodes check its signature, so this can refuse a request, but never allow one."""
+"""How a token is read from a file, and what it says about itself.
 
+Only nodes check its signature, so this can refuse a request, but never allow one.
+"""
+
+import codecs
+import os
+from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 
-from dynafast.errors import AccessDeniedError
+from dynafast.errors import AccessDeniedError, ConfigError
+from dynafast.paths import with_home
+
+FILE_MAX = 1 << 20  # bytes that are read of a token's file
+
+
+def bare_token(text: str) -> str:
+    """Return a token without the byte order mark that an editor may have put before it."""
+    return text.removeprefix("\ufeff")
+
+
+def read_token(text: str | None) -> str | None:
+    """Return the token of an option or a variable: its text, or the content of the file of ``@FILE``.
+
+    Raises:
+        ConfigError: the file cannot be read.
+    """
+    if text is None or not text.startswith("@"):
+        return text and bare_token(text)
+    try:
+        with with_home(text[1:]).open("rb") as file:
+            data = file.read(FILE_MAX)
+    except OSError as error:
+        raise ConfigError(f"{text[1:]!r} cannot be read: {error.strerror}") from error
+    # PowerShell redirects output in UTF-16.
+    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace").strip()
+
+
+class _TokenFile:
+    """Returns the token that a file has now. It is a class so that a client which uses it can be pickled."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._token = read_token(text) or ""
+
+    def __call__(self) -> str:
+        # The file may be missing or empty while it is replaced.
+        with suppress(ConfigError):
+            self._token = read_token(self._text) or self._token
+        return self._token
+
+
+def renewable_token(text: str | None) -> str | Callable[[], str] | None:
+    """Do as `read_token`. For a regular file, return a function that reads it again, in case it was renewed."""
+    if text is not None and text.startswith("@") and os.path.isfile(with_home(text[1:])):
+        return _TokenFile(text)
+    return read_token(text)
 
 
 @lru_cache(maxsize=64)

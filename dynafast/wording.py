@@ -9,6 +9,9 @@ _JANITOR = b"\0dynamodb janitor"
 _SHARD = re.compile(r"([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/(items|transactions|[0-9a-f]{12})/([0-9]{1,4})")
 _SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 
+UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
+_DURATION_PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,12})?) ?(ms|min|[smhdw]) ?")
+
 OVERLOAD_WARNING = "this node refused requests as overloaded in the last minute"  # a cause and a remedy follow
 CERTIFICATE_WARNING = "the certificate of this node"  # how each warning about it begins
 
@@ -43,6 +46,13 @@ def duration_text(seconds: int) -> str:
     if seconds < 100:
         return f"{seconds} s"
     return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"
+
+
+def parse_duration(text: str) -> float | None:
+    """Return the seconds of a duration with units, such as "30m", "1.5h" or "1h30m"; None for any other text."""
+    if not text or _DURATION_PART.sub("", text):
+        return None
+    return sum(float(number) * UNITS_S[unit] for number, unit in _DURATION_PART.findall(text))
 
 
 def latency_text(ms: float) -> str:

@@ -25,7 +25,7 @@ PURE = [
     "standby",
     "wording",
 ]
-SYSTEM = ["children", "keepalive", "log_queue", "monotonic"]  # basic modules too, but not for the core
+SYSTEM = ["children", "keepalive", "log_queue", "monotonic", "paths"]  # basic modules too, but not for the core
 # These use a store.
 REPLICA = [
     "outcomes",

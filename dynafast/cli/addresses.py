@@ -6,10 +6,9 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from dynafast.address import parse_address, split_addresses
+from dynafast.address import DEFAULT_ADDRESS, parse_address, split_addresses
 from dynafast.cli.output import warn
 from dynafast.client.secure import SCHEME
-from dynafast.config import DEFAULT_ADDRESS
 from dynafast.errors import NotReachedError, RequestTimeoutError
 
 Function = TypeVar("Function", bound=Callable[..., object])

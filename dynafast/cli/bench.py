@@ -16,6 +16,7 @@ from click.core import ParameterSource
 from dynafast import Client, __version__
 from dynafast.cli.addresses import all_addresses
 from dynafast.cli.data import quorum_options
+from dynafast.cli.durations import Duration
 from dynafast.cli.main import Exit
 from dynafast.cli.options import connection_options, json_option, open_client
 from dynafast.cli.output import Draw, note, print_json, print_table, print_text, progress_bar
@@ -48,8 +49,8 @@ _QUORUMS = ("r", "pr", "w", "pw", "dw", "sloppy")
 )
 @click.option("--sla", metavar="pP=TIME", multiple=True, help="A target such as p99.9=300ms. Repeat it for several.")
 @click.option("--find-rate", is_flag=True, help="Search for the highest rate that meets the SLA, up to any --rate.")
-@click.option("--seconds", default=10.0, help="The length of each load.")
-@click.option("--warmup", default=1.0, help="Seconds of load before that, which do not count.")
+@click.option("--seconds", type=Duration(), default=10.0, help="The length of each load.")
+@click.option("--warmup", type=Duration(), default=1.0, help="The load before that, which does not count.")
 @click.option(
     "--workload",
     metavar="NAME",

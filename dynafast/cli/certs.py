@@ -8,9 +8,11 @@ import click
 
 from dynafast.access import Level
 from dynafast.cli.addresses import all_addresses
+from dynafast.cli.durations import Duration
 from dynafast.cli.main import CommandGroup
-from dynafast.cli.output import print_table
+from dynafast.cli.output import note, print_table, warn
 from dynafast.errors import ConfigError
+from dynafast.paths import with_home
 from dynafast.security.authority import AUTHORITY, DAYS_MAX, NODE_DAYS, OLD, RETIRED, TOKEN_DAYS, Authority
 from dynafast.security.certificates import WITHDRAWN
 
@@ -22,6 +24,7 @@ _folder = click.option(
     metavar="DIR",
     type=click.Path(path_type=Path),
     envvar="DYNAFAST_AUTHORITY",
+    callback=lambda _ctx, _param, path: path and with_home(path),
     default=Path("keys"),
     show_default=True,
     help="The CA directory, from dynafast certs create. Also set by DYNAFAST_AUTHORITY.",
@@ -30,7 +33,12 @@ _folder = click.option(
 
 def _days(default: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
     return click.option(
-        "--days", type=click.IntRange(1, DAYS_MAX), default=default, show_default=True, help="How long it is valid."
+        "--days",
+        metavar="DAYS|DURATION",
+        type=Duration("d", click.FloatRange(0, DAYS_MAX, min_open=True)),
+        default=default,
+        show_default=True,
+        help=f"How long it is valid, at most {DAYS_MAX} days.",
     )
 
 
@@ -63,12 +71,19 @@ def create(folder: Path) -> None:
     callback=all_addresses,
     help="A name or IP address by which Redis clients and browsers reach the node; repeatable.",
 )
-@click.option("--web", is_flag=True, help="For dynafast web, not for a node: the certificate grants no access.")
+@click.option(
+    "--web/--no-web",
+    default=None,
+    help="For dynafast web, not for a node: the certificate grants no access. Default: as NAME's last certificate.",
+)
 @_days(NODE_DAYS)
 @_folder
-def node(name: str, hosts: tuple[str, ...], web: bool, days: int, folder: Path) -> None:  # noqa: FBT001
+def node(name: str, hosts: tuple[str, ...], web: bool | None, days: float, folder: Path) -> None:  # noqa: FBT001
     """Issue a certificate for the node NAME, and print the directory to copy to it."""
-    click.echo(Authority(folder).node(name, hosts, days=days, serves_web=web))
+    authority = Authority(folder)
+    if web is None and authority.last_was_for_web(name):
+        note(f"dynafast: like the last one for {name}, this certificate grants no access. For a node, pass --no-web")
+    click.echo(authority.node(name, hosts, days=days, serves_web=web))
 
 
 @certs.command()
@@ -77,9 +92,14 @@ def node(name: str, hosts: tuple[str, ...], web: bool, days: int, folder: Path) 
 @click.option("--prefix", help="Restrict the token to keys with this prefix.")
 @_days(TOKEN_DAYS)
 @_folder
-def token(name: str, may: str, prefix: str | None, days: int, folder: Path) -> None:
+def token(name: str, may: str, prefix: str | None, days: float, folder: Path) -> None:
     """Print a new token for the client NAME. It is a secret: it is printed once and stored nowhere."""
-    click.echo(Authority(folder).token(name, Level[may.upper()], prefix=prefix, days=days))
+    authority = Authority(folder)
+    level = Level[may.upper()]
+    gains_rights = authority.token_gains_rights(name, level, prefix)
+    click.echo(authority.token(name, level, prefix=prefix, days=days))
+    if gains_rights:
+        warn(f"this token has more rights than the last one for {name}: compare them in dynafast certs list")
 
 
 @certs.command()

@@ -5,12 +5,13 @@ from typing import Any
 import click
 
 from dynafast.cli.data import read_options, write_options
+from dynafast.cli.durations import Duration
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
 from dynafast.cli.output import print_json
 
 _window_option = click.option(
-    "--window", type=float, metavar="SECONDS", help="Use the counter that starts again after this many seconds."
+    "--window", type=Duration(), help="Use the counter that starts again at this interval, such as 1m."
 )
 
 
@@ -23,7 +24,21 @@ def counter() -> None:
     """
 
 
-@counter.command(context_settings={"ignore_unknown_options": True})  # so that AMOUNT may be negative
+class _TakesDashes(click.Command):
+    """A command whose arguments may begin with a dash, as a negative amount does."""
+
+    ignore_unknown_options = True
+
+    def get_help_option_names(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click passes it
+        """Leave out ``-h``, which click would find inside an argument such as ``-hits``."""
+        return ["--help"]
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Take a lone ``-h`` for ``--help``."""
+        return super().parse_args(ctx, ["--help"] if args == ["-h"] else args)
+
+
+@counter.command(cls=_TakesDashes)
 @key_argument
 @click.argument("amount", type=int, default=1)
 @_window_option

@@ -11,6 +11,7 @@ import click
 
 from dynafast import AtomicSortedMap, AtomicValue, Client, GetResult, PutResult, SortedMap
 from dynafast._ext.clock import to_ms
+from dynafast.cli.durations import Duration
 from dynafast.cli.kinds import mention_other_key
 from dynafast.cli.listing import scan_keys
 from dynafast.cli.main import Exit
@@ -117,7 +118,7 @@ def quorum_options(command: Function) -> Function:
 @click.option("--overwrite", is_flag=True, help="Replace all values of KEY, without having read them.")
 @_atomic_option
 @_if_version_option
-@click.option("--ttl", type=float, metavar="SECONDS", help="Let the value expire after this many seconds.")
+@click.option("--ttl", type=Duration(), help="Let the value expire after this time, such as 30m.")
 @json_option
 @node_options()
 def put(

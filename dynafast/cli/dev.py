@@ -7,11 +7,13 @@ from pathlib import Path
 
 import click
 
-from dynafast.address import parse_address
+from dynafast.address import DEFAULT_ADDRESS, parse_address
 from dynafast.cli import dynamodb, web
 from dynafast.cli.addresses import at_option, check_nodes
+from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import note, warn
-from dynafast.config import DEFAULT_ADDRESS, OPTIONS
+from dynafast.config import OPTIONS
+from dynafast.paths import with_home
 from dynafast.testing.dev import DevCluster, Ports
 from dynafast.testing.remote import Remote, request
 
@@ -25,7 +27,7 @@ USUAL_PORTS = Ports(
 )
 
 
-@click.group(invoke_without_command=True, subcommand_metavar="[kill|freeze|start NODE...]")
+@click.group(cls=CommandGroup, invoke_without_command=True, subcommand_metavar="[kill|freeze|start NODE...]")
 @click.option(
     "--data",
     metavar="DIR",
@@ -51,7 +53,7 @@ def dev(ctx: click.Context, *, data: Path | None, nodes: int | None, regions: st
         return
     began = time.monotonic()
     names = [] if regions is None else OPTIONS["regions"].parse("--regions", regions).split(",")
-    cluster = DevCluster(nodes, names, data and data.expanduser(), Ports() if free_ports else USUAL_PORTS)
+    cluster = DevCluster(nodes, names, data and with_home(data), Ports() if free_ports else USUAL_PORTS)
     _interrupt_on_signals()
     with suppress(KeyboardInterrupt), cluster, Remote(cluster) as remote:
         for port in cluster.taken_ports:

@@ -13,13 +13,14 @@ import traceback
 from collections.abc import Sequence
 from enum import IntEnum
 from keyword import iskeyword
-from typing import cast
+from typing import NamedTuple, cast
 
 import click
+from click.shell_completion import CompletionItem, shell_complete
 
 from dynafast import __version__
 from dynafast.advice import without_degrade
-from dynafast.cli.output import JSON, print_json
+from dynafast.cli.output import JSON, print_json, warn
 from dynafast.cli.passwords import without_passwords
 from dynafast.errors import (
     ConfigError,
@@ -56,35 +57,77 @@ class Exit(IntEnum):
 # The errors of an output that cannot be written any more. Any other OSError that reaches `main` is a bug.
 _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 
-# Heading in --help -> command -> the module that defines it under its name; in dynafast.cli unless it has a full name.
+COMPLETION_VARIABLE = "_DYNAFAST_COMPLETE"  # the script of ``dynafast completion`` sets it
+
+
+class _Entry(NamedTuple):
+    """What ``--help`` and completion know of a command without importing it.
+
+    Attributes:
+        module: defines the command under its name. It is in dynafast.cli unless it has a full name.
+        summary: its line in the list of commands.
+    """
+
+    module: str
+    summary: str
+
+
+# The commands, under their headings in --help.
 _TASKS = {
-    "Run servers": {"serve": "serve", "init": "serve", "web": "web", "dynamodb": "dynamodb", "certs": "certs"},
+    "Run servers": {
+        "dev": _Entry("dev", "Run a local cluster for development, until Ctrl-C."),
+        "serve": _Entry("serve", "Run a node, or several with --workers, until SIGTERM."),
+        "init": _Entry("serve", "Create a cluster in an empty data directory, and exit."),
+        "web": _Entry("web", "Serve the dashboard, until SIGTERM or Ctrl-C."),
+        "dynamodb": _Entry("dynamodb", "Serve DynamoDB's API, until SIGTERM or Ctrl-C."),
+        "certs": _Entry("certs", "Issue TLS certificates for nodes and tokens for clients."),
+    },
     "Read and write": {
-        "put": "data",
-        "get": "data",
-        "delete": "data",
-        "items": "items",
-        "counter": "counter",
-        "scan": "listing",
-        "count": "listing",
-        "watch": "watch",
+        "put": _Entry("data", "Store VALUE under KEY."),
+        "get": _Entry("data", "Write the value of KEY to stdout, byte for byte."),
+        "delete": _Entry("data", "Delete KEY."),
+        "items": _Entry("items", "List the items of KEY in order, one name per line."),
+        "counter": _Entry("counter", "Add to, read and reset counters."),
+        "scan": _Entry("listing", "List the keys of the cluster, one per line."),
+        "count": _Entry("listing", "Count the keys of the cluster."),
+        "watch": _Entry("watch", "Print changes as they happen, as JSON lines."),
     },
-    "Inspect the cluster": {"status": "inspect", "top": "top", "usage": "usage", "ring": "inspect", "check": "members"},
-    "Change the members": {"plan": "members", "leave": "members", "remove": "members", "weight": "members"},
+    "Inspect the cluster": {
+        "status": _Entry("inspect", "Show the cluster and its members, as one node sees them."),
+        "top": _Entry("top", "Show hot keys, busy clients, and why requests are slow."),
+        "usage": _Entry("usage", "Show keys and bytes by prefix, and the largest keys."),
+        "ring": _Entry("inspect", "Show the partition of KEY and its preference list."),
+        "check": _Entry("members", "Compare the replicas of every partition."),
+    },
+    "Change the members": {
+        "plan": _Entry("members", "Show how much data a change would move between which nodes."),
+        "leave": _Entry("members", "Decommission node or host NAME, which hands over its data."),
+        "remove": _Entry("members", "Remove the dead node or host NAME permanently."),
+        "weight": _Entry("members", "Change the share of the data of node or host NAME."),
+    },
     "Back up and copy": {
-        "backup": "dynafast.cli.backups.commands",
-        "restore": "dynafast.cli.backups.restore",
-        "export": "exporting",
-        "import": "importing",
-        "mirror": "standby",
-        "promote": "standby",
-        "demote": "standby",
+        "backup": _Entry("dynafast.cli.backups.commands", "Add a full or incremental backup to DIR."),
+        "restore": _Entry("dynafast.cli.backups.restore", "Restore a backup from the directory DIR."),
+        "export": _Entry("exporting", "Save all keys and items in FILE, atomic ones too."),
+        "import": _Entry("importing", "Load an export, a CSV or JSON file, or a Redis server."),
+        "mirror": _Entry("standby", "Keep a standby cluster up to date."),
+        "promote": _Entry("standby", "Make a standby take writes."),
+        "demote": _Entry("standby", "Make a cluster a read-only standby."),
     },
-    "Maintain": {"upgrade": "upgrade", "compact": "compact", "reset-clock": "clock"},
-    "Try it out": {"dev": "dev", "demo": "dynafast.demo.command", "bench": "bench", "sim": "sim"},
+    "Maintain": {
+        "upgrade": _Entry("upgrade", "Enable the new data format once all nodes support it."),
+        "compact": _Entry("compact", "Erase deleted and expired data from the disks now."),
+        "reset-clock": _Entry("clock", "Reset a stopped node's saved time to the system clock."),
+        "completion": _Entry("completion", "Print a script for tab completion in bash, zsh or fish."),
+    },
+    "Try it out": {
+        "demo": _Entry("dynafast.demo.command", "Store and verify files while nodes come and go."),
+        "bench": _Entry("bench", "Measure rate and latency, and check an SLA."),
+        "sim": _Entry("sim", "Run a cluster under faults in virtual time, and check it."),
+    },
 }
-_COMMANDS = {name: module for commands in _TASKS.values() for name, module in commands.items()}
-_COMMANDS["worker"] = "worker"  # hidden from users: `serve --workers` starts it
+_LISTED = {name: entry for commands in _TASKS.values() for name, entry in commands.items()}
+_COMMANDS = {**_LISTED, "worker": _Entry("worker", "Internal: serve --workers starts it.")}
 
 
 # Older names, which keep working but are not listed.
@@ -105,11 +148,14 @@ _OTHER_NAMES = {
 
 
 class CommandGroup(click.Group):
-    """A group that shows its help if no command is given, and suggests similar names for an unknown command."""
+    """A group that takes ``help COMMAND``, shows its help if it gets no command, and suggests names for a wrong one."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """See `click.Command`."""
-        if not args:
+        if args[:1] == ["help"]:
+            args = [word for word in args if word != "help"] + ["--help"]
+        # While a shell completes a word, parsing is resilient, and must print nothing.
+        if not args and not self.invoke_without_command and not ctx.resilient_parsing:
             click.echo(ctx.get_help())
             ctx.exit(Exit.USAGE)
         return super().parse_args(ctx, args)
@@ -121,7 +167,7 @@ class CommandGroup(click.Group):
         name = args[0]
         if _ALIASES.get(name) in self.list_commands(ctx):
             return super().resolve_command(ctx, [_ALIASES[name], *args[1:]])
-        if self.get_command(ctx, name) is None:
+        if self.get_command(ctx, name) is None and not ctx.resilient_parsing:
             from difflib import get_close_matches  # here: only a wrong name needs it
 
             names = self.list_commands(ctx)
@@ -136,38 +182,49 @@ class _LazyGroup(CommandGroup):
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click passes it
         """Return the names of all commands, in the order in which a new user needs them."""
-        return [name for name in _COMMANDS if name != "worker"]
+        return list(_LISTED)
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
         """List the commands by task."""
-        width = max(map(len, _COMMANDS))
-        for task, names in _TASKS.items():
-            rows = [
-                (name.ljust(width), command.get_short_help_str(formatter.width - width - 6))  # as click does
-                for name in names
-                if (command := self.get_command(ctx, name))
-            ]
+        width = max(map(len, _LISTED))
+        for task, commands in _TASKS.items():
             with formatter.section(task):
-                formatter.write_dl(rows)
+                formatter.write_dl([(name.ljust(width), entry.summary) for name, entry in commands.items()])
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Return the commands and options that begin with *incomplete*."""
+        names = [name for name in _LISTED if name.startswith(incomplete)]
+        commands = [CompletionItem(name, help=_LISTED[name].summary) for name in names]
+        return commands + click.Command.shell_complete(self, ctx, incomplete)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002
         """Return the command of that name, or None."""
         if cmd_name not in _COMMANDS:
             return None
-        name = _COMMANDS[cmd_name]
+        name = _COMMANDS[cmd_name].module
         module = importlib.import_module(name if "." in name else f"dynafast.cli.{name}")
         function = f"{cmd_name}_" if iskeyword(cmd_name) else cmd_name.replace("-", "_")
         return cast(click.Command, getattr(module, function))
 
 
-@click.group(cls=_LazyGroup)
+@click.group(cls=_LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, message="dynafast %(version)s")
-def cli() -> None:
+@click.pass_context
+def cli(ctx: click.Context) -> None:
     """Run and use dynafast, a highly available key-value store.
+
+    Start with dynafast dev. For the options of a command, run dynafast help COMMAND. A DURATION is a number of
+    seconds, or has units: 500ms, 90s, 30m, 1h30m, 7d, 2w.
 
     Exit status: 0 done, 1 not found, 2 usage, 3 several versions, 4 refused, 5 outcome unknown,
     6 not reached, 7 SLA missed.
     """
+    from dynafast.cli.variables import near_misses  # here: --help and --version need no settings
+
+    # The process that has started a worker has warned already.
+    if ctx.invoked_subcommand != "worker":
+        for warning in near_misses(os.environ):
+            warn(warning)
 
 
 def exit_status(error: DynafastError) -> Exit:
@@ -236,6 +293,8 @@ def _drop_stdout() -> None:
 
 def _run(argv: Sequence[str]) -> int:
     """Run a subcommand and return its exit status. It does what `click.Group.main` does, which hides a closed pipe."""
+    if instruction := os.environ.get(COMPLETION_VARIABLE):
+        return shell_complete(cli, {}, "dynafast", COMPLETION_VARIABLE, instruction)
     try:
         with cli.make_context("dynafast", list(argv)) as ctx:
             try:

@@ -2,23 +2,24 @@
 
 import base64
 import binascii
-import math
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 
 import click
 
 from dynafast import Client
 from dynafast.cli.addresses import CHOSEN, LAST, at_option, check_nodes
 from dynafast.cli.addresses import Function as Function
+from dynafast.cli.durations import Duration
 from dynafast.cli.output import JSON
 from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
 from dynafast.limits import SEATS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
+from dynafast.paths import with_home
+from dynafast.tokens import renewable_token as renewable_token
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
 QUORUM = click.IntRange(1, SEATS_MAX_COUNT)
@@ -29,12 +30,6 @@ READ_ONLY = frozenset({"check", "count", "get", "items", "plan", "ring", "scan",
 def as_bytes(_ctx: click.Context, _param: click.Parameter, value: str | None) -> bytes | None:
     """Return an argument as the bytes that the shell has passed, whatever their encoding."""
     return None if value is None else os.fsencode(value)
-
-
-def _finite(ctx: click.Context, param: click.Parameter, value: float) -> float:
-    if math.isnan(value):  # the range check of click lets it pass
-        raise click.BadParameter("'nan' is not a number of seconds.", ctx, param)
-    return value
 
 
 key_argument = click.argument("key", callback=as_bytes)
@@ -71,12 +66,10 @@ def connection_options(*, timeout_s: float = 5.0) -> Callable[[Function], Functi
     """Give a command the options ``--ca``, ``--token`` and ``--timeout``, whose default is *timeout_s*."""
     timeout = click.option(
         "--timeout",
-        metavar="SECONDS",
-        type=click.FloatRange(0, TIMEOUT_MAX_S, min_open=True),
-        callback=_finite,
+        type=Duration(limits=click.FloatRange(0, TIMEOUT_MAX_S, min_open=True)),
         default=timeout_s,
         show_default=True,
-        help=f"Time after which to give up, at most {TIMEOUT_MAX_S}.",
+        help=f"Time after which to give up, at most {TIMEOUT_MAX_S}s.",
     )
     ca = _key_option("ca", "FILE", "the CA's authority.crt")
     token = _key_option("token", "TOKEN|@FILE", "a token from dynafast certs token")
@@ -104,28 +97,6 @@ def secrets() -> tuple[str | None, Token]:
     """Return the options ``--ca`` and ``--token`` of the present command."""
     ctx = click.get_current_context()
     return ctx.meta.get("dynafast.ca"), renewable_token(ctx.meta.get("dynafast.token"))
-
-
-def read_token(text: str | None) -> str | None:
-    """Return the token that the option ``--token`` gives: its text, or the content of the file of ``@FILE``."""
-    if text is not None and text.startswith("@"):
-        return read_value(text).decode(errors="replace").strip()
-    return text
-
-
-def renewable_token(text: str | None) -> Token:
-    """Do as `read_token`. For a regular file, return a function that reads it again, in case it was renewed."""
-    if text is None or not text.startswith("@") or not os.path.isfile(text[1:]):
-        return read_token(text)
-    token = read_token(text) or ""
-
-    def current() -> str:
-        nonlocal token
-        with suppress(click.UsageError):  # the file may be missing or empty while it is replaced
-            token = read_token(text) or token
-        return token
-
-    return current
 
 
 def cluster_nodes(option: str, nodes: Sequence[str], timeout: float, ca: str | None, token: Token) -> Sequence[str]:
@@ -175,7 +146,7 @@ def read_value(text: str) -> bytes:
                 raise click.UsageError("'-' reads stdin, which is closed")
             value = sys.stdin.buffer.read(VALUE_MAX + 1)
         elif text.startswith("@"):
-            with Path(text[1:]).open("rb") as file:
+            with with_home(text[1:]).open("rb") as file:
                 value = file.read(VALUE_MAX + 1)
         else:
             value = os.fsencode(text)

@@ -13,6 +13,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from dynafast.cli.durations import Duration
 from dynafast.cli.explore import explore_seeds, replay_schedule
 from dynafast.cli.main import Exit
 from dynafast.cli.options import json_option
@@ -68,7 +69,12 @@ class _ScenarioName(click.Choice[str]):
     "--html", type=click.Path(path_type=Path, dir_okay=False), help="Write an HTML replay of the run to this file."
 )
 @click.option("--count", type=click.IntRange(1), help="Run this many seeds, from --seed on, and print those that fail.")
-@click.option("--minutes", type=click.FloatRange(0), help="Run random seeds for this long, and print those that fail.")
+@click.option(
+    "--minutes",
+    metavar="MINUTES|DURATION",
+    type=Duration("m", click.FloatRange(0)),
+    help="Run random seeds for this long, and print those that fail.",
+)
 @click.option("--failures", type=click.Path(path_type=Path, dir_okay=False), help="Append failing seeds to this file.")
 @click.option(
     "--rules",

@@ -22,12 +22,13 @@ from dynafast.client.maps.aio import AsyncSortedMap
 from dynafast.client.maps.options import ChangeOptions, Quorums, check_names
 from dynafast.client.paging import AsyncRuns, async_entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
-from dynafast.client.secure import SCHEME, Token, read_addresses
+from dynafast.client.secure import SCHEME, Token, from_environment, read_addresses
 from dynafast.client.streams import AsyncLifecycle, Streams
 from dynafast.client.typed.aio import AsyncOverwritingView, AsyncTypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
 from dynafast.errors import DynafastError
+from dynafast.tokens import bare_token
 
 if TYPE_CHECKING:
     from dynafast.client.counters.aio import AsyncCounter
@@ -49,8 +50,10 @@ class AsyncClient(AsyncLifecycle):
     `typed` gives you text keys and decoded values. Every *ttl* and *timeout* is a number of seconds or a `timedelta`.
 
     Args:
-        addresses: the address of a node, "HOST:PORT" or "[IPV6]:PORT", or a sequence of addresses. The client learns
-            those of the other nodes from the cluster. A cluster with TLS needs "tls://HOST:PORT".
+        addresses: the address of a node, "HOST:PORT" or "[IPV6]:PORT", or several, in a sequence or with commas. The
+            client learns those of the other nodes from the cluster. A cluster with TLS needs "tls://HOST:PORT". None:
+            those in the variable ``DYNAFAST_AT``, or else 127.0.0.1:7411. ``DYNAFAST_CA`` and ``DYNAFAST_TOKEN`` are
+            then the defaults of *ca* and *token*.
         timeout: seconds in which a call answers or raises, retries included; more than 0, at most 60. Of very many
             calls at once, some wait in a queue. Their time begins when they leave it (docs/guide/client.md).
         resolver: makes one value of several, which it gets as a list, the oldest first: `dynafast.lww` or a function of
@@ -78,7 +81,7 @@ class AsyncClient(AsyncLifecycle):
 
     def __init__(
         self,
-        addresses: str | Sequence[str],
+        addresses: str | Sequence[str] | None = None,
         *,
         timeout: float | timedelta = 5.0,
         resolver: Resolver | None = None,
@@ -94,6 +97,10 @@ class AsyncClient(AsyncLifecycle):
         degrade: bool | None = None,
     ) -> None:
         self._defaults = Defaults().replaced(r=r, w=w, pr=pr, pw=pw, dw=dw, sloppy=sloppy, degrade=degrade)
+        if addresses is None:
+            addresses, ca, token = from_environment(ca, token)
+        if isinstance(token, str):
+            token = bare_token(token)
         plain, encrypt = read_addresses(addresses, ca, token)
         timeout_s = as_seconds(timeout)
         self._core = Core(

@@ -14,10 +14,34 @@ from typing import Any, ClassVar, Generic, Literal, NamedTuple, Self, SupportsIn
 from dynafast._ext.client.messages import Found, Written
 from dynafast._ext.clock import to_seconds
 from dynafast.errors import ConflictError
+from dynafast.wording import count_text
 
 Resolver = Callable[[list[bytes]], bytes]
 Restored = Literal["written", "left", "deleted"]  # what `Client.restore_many` did with a key
 _T = TypeVar("_T")
+
+REPR_SIZE = 60  # bytes of a value that the `repr` of a result shows
+REPR_COUNT = 3  # values of a list that it shows
+
+
+def short_value(value: bytes | None) -> str:
+    """Return the `repr` of a value, or of its beginning with its size."""
+    if value is None or len(value) <= REPR_SIZE:
+        return repr(value)
+    return f"{value[:REPR_SIZE]!r}... ({len(value):,} bytes)"
+
+
+def short_values(values: Sequence[bytes]) -> str:
+    """Return the `repr` of a list of values, or of its beginning."""
+    shown = [short_value(value) for value in values[:REPR_COUNT]]
+    if len(values) > REPR_COUNT:
+        shown.append(f"and {len(values) - REPR_COUNT} more")
+    return f"[{', '.join(shown)}]"
+
+
+def _marks(receipt: "Receipt") -> str:
+    """Return the words for a `repr` that say if a result rests on less than a strict quorum."""
+    return ", sloppy" * receipt.sloppy + ", degraded" * receipt.degraded
 
 
 class Version(NamedTuple):
@@ -55,6 +79,9 @@ class AtomicValue(NamedTuple):
     def __bool__(self) -> bool:
         return self.value is not None
 
+    def __repr__(self) -> str:
+        return f"AtomicValue(value={short_value(self.value)}, version={self.version}, expires={self.expires})"
+
 
 class Page(NamedTuple, Generic[_T]):
     """One page of a range of items.
@@ -66,6 +93,11 @@ class Page(NamedTuple, Generic[_T]):
 
     items: list[_T]
     cursor: bytes | None
+
+    def __repr__(self) -> str:
+        return (
+            f"<Page: {count_text(len(self.items), 'item')}, {'the last' if self.cursor is None else 'with a cursor'}>"
+        )
 
     @property
     def sloppy(self) -> bool:
@@ -199,10 +231,6 @@ class _Fields:
     def __hash__(self) -> int:
         return hash(tuple(self))
 
-    def __repr__(self) -> str:
-        shown = ", ".join(f"{name}={value!r}" for name, value in self._asdict().items())
-        return f"{type(self).__name__}({shown})"
-
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), tuple(self)
 
@@ -245,6 +273,14 @@ class GetResult(_Fields, Found):
 
     def __bool__(self) -> bool:
         return self._count > 0
+
+    def __repr__(self) -> str:
+        values = self.values
+        if len(values) > 1:
+            shown = f"{len(values)} siblings {short_values(values)}"
+        else:
+            shown = short_value(values[0]) if values else "not found"
+        return f"<GetResult: {shown}{_marks(self.receipt)}>"
 
     @property
     def found(self) -> bool:
@@ -298,6 +334,10 @@ class PutResult(_Fields, Written):
         self = super().__new__(cls)
         self._fill(dot, time, live, context, receipt)
         return self
+
+    def __repr__(self) -> str:
+        receipt = self.receipt
+        return f"<PutResult: replicas={receipt.replicas}, live={self.live}{_marks(receipt)}>"
 
     @property
     def receipt(self) -> Receipt:

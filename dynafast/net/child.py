@@ -27,7 +27,7 @@ def child_node(data: Path) -> Iterator[str]:
         DynafastError: the node did not start, or ended by itself.
     """
     settings = load({"data": str(data), "listen": "127.0.0.1:0", "feed": FEED}, environ={})
-    refuse_workers_folder(data)
+    refuse_workers_folder(settings.node.data)
     with subprocess.Popen(  # noqa: S603 - the command of dynafast
         [*COMMAND, "node"],
         stdin=subprocess.PIPE,  # a worker ends when this closes, as it does at the end of the `with` statement

@@ -79,7 +79,9 @@ class Authority:
         authority._write_withdrawn([])
         return authority
 
-    def node(self, name: str, hosts: Sequence[str] = (), *, days: int = NODE_DAYS, serves_web: bool = False) -> Path:
+    def node(
+        self, name: str, hosts: Sequence[str] = (), *, days: float = NODE_DAYS, serves_web: bool | None = None
+    ) -> Path:
         """Make a key and a certificate for the node *name*; return the folder that the node needs.
 
         Args:
@@ -87,7 +89,8 @@ class Authority:
             hosts: names and IP addresses by which redis clients and browsers reach it, beside *name* and this machine.
                 If there are none, those of the last certificate for *name* in the folder.
             days: how long the certificate is valid.
-            serves_web: the certificate is for a web server, and gives no rights.
+            serves_web: the certificate is for a web server, and gives no rights. None: as the last one for *name* was,
+                so that a renewal never adds rights.
 
         Raises:
             ConfigError: *name* cannot name a node, or a host is none.
@@ -95,6 +98,8 @@ class Authority:
         _check_name("node", name)
         folder = self.folder / _NODES / name
         hosts = hosts or _hosts_in(folder / NODE_CERTIFICATE)
+        if serves_web is None:
+            serves_web = self.last_was_for_web(name)
         own = [name] if _HOST.fullmatch(name) else []  # a node name such as "db-" is not a host name
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -116,7 +121,20 @@ class Authority:
         self._note("web" if serves_web else "node", name, id_of(certificate), days)
         return folder
 
-    def token(self, name: str, level: Level, *, prefix: str | None = None, days: int = TOKEN_DAYS) -> str:
+    def last_was_for_web(self, name: str) -> bool:
+        """Whether the last certificate for *name* was a web server's, even if it was revoked or moved away since."""
+        kinds = [row["kind"] for row in self._rows() if row["name"] == name and row["kind"] != "token"]
+        return kinds[-1:] == ["web"]
+
+    def token_gains_rights(self, name: str, level: Level, prefix: str | None) -> bool:
+        """Whether such a token may do something that the last token for *name* may not."""
+        earlier = [row for row in self._rows() if row["name"] == name and row["kind"] == "token"]
+        if not earlier:
+            return False
+        last = earlier[-1]
+        return level > Level[last["may"].upper()] or not (prefix or "").startswith(last.get("prefix") or "")
+
+    def token(self, name: str, level: Level, *, prefix: str | None = None, days: float = TOKEN_DAYS) -> str:
         """Return a new token for *name*, which is valid for *days* days.
 
         With *prefix*, its owner may only use the keys that begin with it. Raises ConfigError.
@@ -128,7 +146,7 @@ class Authority:
             raise ConfigError("an admin may use all keys: leave the prefix out")
         id = secrets.token_hex(8)
         now = int(time.time())
-        claims: dict[str, Any] = {"sub": name, "jti": id, "iat": now, "exp": now + days * 86_400}
+        claims: dict[str, Any] = {"sub": name, "jti": id, "iat": now, "exp": now + round(days * 86_400)}
         claims["may"] = level.name.lower()
         if prefix is not None:
             claims["prefix"] = prefix
@@ -216,7 +234,7 @@ class Authority:
         for folder in [self.folder, *(self.folder / _NODES).glob("*/")]:
             _write(folder / name, data)
 
-    def _note(self, kind: str, name: str, id: str, days: int, **more: object) -> None:
+    def _note(self, kind: str, name: str, id: str, days: float, **more: object) -> None:
         ends = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
         row = {"kind": kind, "name": name, "id": id, "ends": ends.strftime(_DATE), **more}
         with (self.folder / _ISSUED).open("a") as file:
@@ -248,7 +266,7 @@ def _new_ca() -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
     )
 
 
-def _certificate(subject: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.CertificateBuilder:
+def _certificate(subject: x509.Name, key: ec.EllipticCurvePublicKey, days: float) -> x509.CertificateBuilder:
     now = datetime.datetime.now(datetime.UTC)
     return (
         x509.CertificateBuilder()

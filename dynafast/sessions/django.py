@@ -36,8 +36,8 @@ _BAD_VALUE = (ValueError, TypeError, LookupError, ArithmeticError, AttributeErro
 def get_client() -> Client:
     """Return this process's client for the setting ``DYNAFAST``. Views can use it for their own keys."""
     try:
-        client = Client(**getattr(settings, "DYNAFAST", {}))
-    except (ConfigError, TypeError) as error:
+        client = Client(**settings.DYNAFAST)
+    except (AttributeError, ConfigError, TypeError) as error:
         raise ImproperlyConfigured(
             f'DYNAFAST must have the arguments of dynafast.Client, such as {{"addresses": ["HOST:7411"]}}: {error}'
         ) from error

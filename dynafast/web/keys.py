@@ -14,6 +14,7 @@ from dynafast.errors import BadContextError, BadRequestError, TooLargeError
 from dynafast.limits import VALUE_MAX
 from dynafast.web.access import Visitors
 from dynafast.web.responses import problem, streamed
+from dynafast.wording import parse_duration
 
 CONTEXT = "Dynafast-Context"  # of a read, for the write that is to replace what was read
 _ETAG = re.compile(r'(?:W/)?"([0-9]{1,19})"')
@@ -111,9 +112,9 @@ def _ttl(request: Request) -> float | None:
     try:
         seconds = float(text)
     except ValueError:
-        seconds = math.nan
+        seconds = parse_duration(text) or math.nan
     if not 0 < seconds < math.inf:
-        raise BadRequestError(f"ttl must be a number of seconds above 0, got {text!r}")
+        raise BadRequestError(f"ttl must be a number of seconds above 0, or a duration such as 30m, got {text!r}")
     return seconds
 
 

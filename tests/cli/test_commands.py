@@ -476,7 +476,7 @@ def test_ring_shows_position_partition_and_preference(node: Node, run: Command) 
 
 def test_help_is_there_for_every_command(run: Command) -> None:
     overview = run("--help").out.decode()
-    assert "..." not in overview[overview.index("Run servers:\n  serve ") :], "a summary is too long for its line"
+    assert "\n   " not in overview[overview.index("Run servers:\n") :], "a summary is too long for its line"
     for command in (
         "serve",
         "put",

@@ -268,7 +268,7 @@ def test_malformed_address_is_a_config_error(addresses: Any) -> None:
         Client(addresses)
 
 
-@pytest.mark.parametrize("addresses", [None, b"127.0.0.1:7411", ["127.0.0.1:7411", None]])
+@pytest.mark.parametrize("addresses", [7411, b"127.0.0.1:7411", ["127.0.0.1:7411", None]])
 def test_an_address_that_is_no_string_is_a_type_error(addresses: Any) -> None:
     with pytest.raises(TypeError, match="addresses must be"):
         Client(addresses)

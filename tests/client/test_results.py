@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from dynafast import GetResult, PutResult, Receipt, Version, lww
+from dynafast import AtomicValue, Change, ChangePage, GetResult, Page, PutResult, Receipt, Version, lww
 from dynafast._ext.client.link import Link
 from dynafast._ext.client.messages import Request
 from dynafast.errors import PeerProtocolError
@@ -53,8 +53,7 @@ def test_a_write_shows_what_the_node_has_answered() -> None:
 
 
 @pytest.mark.parametrize("result", [found(OLD), found(OLD, NEW), PutResult((1, 2), 3, 1, b"c", RECEIPT)])
-def test_results_are_printed_hashed_and_pickled_by_their_fields(result: GetResult | PutResult) -> None:
-    assert eval(repr(result).replace(repr(lww), "lww")) == result
+def test_results_are_hashed_and_pickled_by_their_fields(result: GetResult | PutResult) -> None:
     assert pickle.loads(pickle.dumps(result)) == result
     assert hash(pickle.loads(pickle.dumps(result))) == hash(result)
 
@@ -113,3 +112,23 @@ def test_every_valid_encoding_of_an_answer_is_read() -> None:
 def test_malformed_answers_are_refused(fields: list[object]) -> None:
     with pytest.raises(PeerProtocolError):
         answer(Op.GET, fields, GetResult)
+
+
+def test_results_have_a_short_repr() -> None:
+    strict = Receipt(2, 2, 2, 0, 2, sloppy=False, forwarded=False)
+    milk = OLD._replace(value=b"milk")
+    large = OLD._replace(value=b"x" * 100_000)
+    start = f"b'{'x' * 60}'... (100,000 bytes)"
+    change = Change(b"cart", b"tea", False, 0, (), None, 0, 0, False, b"", bytes(500))
+    shown = {
+        "<GetResult: not found>": GetResult([], None, strict),
+        "<GetResult: b'milk'>": GetResult([milk], b"context", strict),
+        f"<GetResult: {start}, sloppy>": GetResult([large], b"context", RECEIPT),
+        "<GetResult: 5 siblings [b'milk', b'milk', b'milk', and 2 more]>": GetResult([milk] * 5, b"c", strict),
+        "<PutResult: replicas=2, live=1>": PutResult((1, 2), 3, 1, b"context", strict),
+        f"AtomicValue(value={start}, version=7, expires=None)": AtomicValue(large.value, 7, None),
+        "<Page: 1,000 items, with a cursor>": Page([large] * 1000, b"cursor"),
+        "<Change of b'cart', item b'tea': deleted>": change,
+        "<ChangePage: 1 change, caught up>": ChangePage([change], b"cursor", caught_up=True),
+    }
+    assert [repr(result) for result in shown.values()] == list(shown)

@@ -24,14 +24,15 @@ import uvloop
 from dynafast import AsyncClient, tracing
 from dynafast.access import Level
 from dynafast.address import parse_address
-from dynafast.cli.main import Exit, main
+from dynafast.cli.main import Exit, cli, main
 from dynafast.testing import Cluster
 
 _SCRIPT = ["EVAL", "return 6 * 7", "1", "k"]
 
 
 def tour(folder: Path, backups: str) -> None:
-    assert main(["--help"]) == 0  # imports every command
+    for command in cli.list_commands(None):
+        assert main(["help", command]) == 0
     assert main(["get"]) == main(["serve", "--no-such-flag"]) == Exit.USAGE
     with Cluster(1, partitions=8, keys=True, options=("--resp", "127.0.0.1:0")) as cluster:
         node = cluster.nodes[0]

@@ -5,9 +5,10 @@ from typing import Any, NamedTuple
 from dynafast._ext.clock import to_seconds
 from dynafast._ext.keys import split_item
 from dynafast._ext.states import StatePage
-from dynafast.client.results import Version
+from dynafast.client.results import Version, short_values
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX
+from dynafast.wording import count_text
 
 
 class Change(NamedTuple):
@@ -39,6 +40,11 @@ class Change(NamedTuple):
     stored_key: bytes
     cursor: bytes
 
+    def __repr__(self) -> str:
+        item = "" if self.item is None else f", item {self.item!r}"
+        state = short_values(self.values) if self.versions else "deleted"
+        return f"<Change of {'atomic ' * self.atomic}{self.key!r}{item}: {state}>"
+
     @property
     def values(self) -> list[bytes]:
         """The values of all versions, the oldest first; empty if it is deleted."""
@@ -64,6 +70,9 @@ class ChangePage(NamedTuple):
     changes: list[Change]
     cursor: bytes
     caught_up: bool
+
+    def __repr__(self) -> str:
+        return f"<ChangePage: {count_text(len(self.changes), 'change')}{', caught up' * self.caught_up}>"
 
 
 Change.__module__ = ChangePage.__module__ = "dynafast.client.feed"  # as in pickles, which other releases must load

@@ -6,7 +6,7 @@ from typing import Generic, TypeVar
 
 from dynafast.client.calls.bulk import each_key
 from dynafast.client.feed import Change
-from dynafast.client.results import AtomicValue, GetResult, Resolver, lww
+from dynafast.client.results import AtomicValue, GetResult, Resolver, lww, short_value, short_values
 from dynafast.client.typed.formats import Format
 from dynafast.errors import ConflictError, DecodeError, DynafastError
 
@@ -142,7 +142,7 @@ class TypedResult(Generic[_T]):
         return self.raw.found
 
     def __repr__(self) -> str:
-        return f"<TypedResult of {self._key!r}: {self.raw.values!r}>"
+        return f"<TypedResult of {self._key!r}: {short_values(self.raw.values)}>"
 
     @property
     def found(self) -> bool:
@@ -191,7 +191,7 @@ class TypedAtomicValue(Generic[_T]):
         return self.raw.value is not None
 
     def __repr__(self) -> str:
-        return f"<TypedAtomicValue of {self._key!r}: {self.raw.value!r}, version {self.version}>"
+        return f"<TypedAtomicValue of {self._key!r}: {short_value(self.raw.value)}, version {self.version}>"
 
     @cached_property
     def value(self) -> _T | None:
@@ -218,7 +218,7 @@ class TypedChange(Generic[_T]):
         self.deleted = not raw.versions
 
     def __repr__(self) -> str:
-        return f"<TypedChange of {self.key!r}, item {self.item!r}: {self.raw.values!r}>"
+        return f"<TypedChange of {self.key!r}, item {self.item!r}: {short_values(self.raw.values)}>"
 
     @cached_property
     def values(self) -> list[_T]:
