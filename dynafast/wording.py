@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 # The keys of the DynamoDB gateway: see `dynafast.dynamodb.layout`.
-_JANITOR = b"\0dynamodb janitor"
+JANITOR_KEY = b"\0dynamodb janitor"
 _SHARD = re.compile(r"([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/(items|transactions|[0-9a-f]{12})/([0-9]{1,4})")
 _SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 
@@ -81,7 +81,7 @@ def key_label(kind: str, key: bytes) -> str:
         return text
     if shard := _SHARD.fullmatch(text):
         return f"{shard[1]} {_SHARD_KINDS.get(shard[2], 'index/stream')} #{int(shard[3])}"
-    return {_JANITOR: "gateway janitor", b"": "list of tables"}.get(key, text)
+    return {JANITOR_KEY: "gateway janitor", b"": "list of tables"}.get(key, text)
 
 
 def _escaped(letter: str) -> str:

@@ -12,7 +12,14 @@ import click
 from dynafast import AtomicSortedMap, AtomicValue, Client, GetResult, PutResult, SortedMap
 from dynafast._ext.clock import to_ms
 from dynafast.cli.durations import Duration
-from dynafast.cli.kinds import mention_other_key
+from dynafast.cli.kinds import (
+    all_option,
+    kind_of,
+    mention_others_of_name,
+    mention_others_of_prefix,
+    refuse_beside_all,
+    tally,
+)
 from dynafast.cli.listing import scan_keys
 from dynafast.cli.main import Exit
 from dynafast.cli.options import (
@@ -31,6 +38,7 @@ from dynafast.cli.options import (
 )
 from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_text, screen_width
 from dynafast.client.atomic import Atomic
+from dynafast.client.kinds import delete_entries, under_name, under_prefix
 from dynafast.wording import size_text
 
 _context_option = click.option(
@@ -168,6 +176,7 @@ def put(
 @_item_option
 @read_options
 @_atomic_option
+@all_option
 @json_option
 @node_options()
 @click.pass_context
@@ -178,6 +187,7 @@ def get(
     key: bytes,
     item: bytes | None,
     atomic: bool,
+    every_kind: bool,
     as_json: bool,
     at: tuple[str, ...],
     timeout: float,
@@ -188,15 +198,25 @@ def get(
     On a terminal, a newline follows. If KEY is not found (exit status 1) or has several values (exit status 3),
     nothing is written to stdout, and several values are shown on stderr, the oldest first. With --json the result is
     always written to stdout.
+
+    If nothing is found, stderr names the other kinds of key that have this name. --all prints every kind, as one JSON
+    object for each value, item and counter.
     """
+    if every_kind:
+        from dynafast.cli.items import print_every_kind  # here: a plain get starts sooner without it
+
+        refuse_beside_all({"atomic": atomic, "item": item, **needs})
+        with open_client(at, timeout) as client:
+            is_found = print_every_kind(client, key, as_json=as_json)
+        ctx.exit(Exit.DONE if is_found else Exit.NOT_FOUND)
     _check_atomic_options(atomic=atomic, **needs)
     name = key if item is None else item
     with open_client(at, timeout) as client:
         found = _atomic(client, key, item).get(name) if atomic else _ordinary(client, key, item).get(name, **needs)
-        if not found and not as_json:
-            click.echo("dynafast: not found", err=True)
-            if item is None:
-                mention_other_key(client, key, atomic=atomic)
+        if not found:
+            if not as_json:
+                click.echo("dynafast: not found", err=True)
+            mention_others_of_name(client, key, but=kind_of(atomic=atomic, items=False) if item is None else None)
     if as_json:
         print_json(_atomic_object(found) if isinstance(found, AtomicValue) else _found_object(found))
     if not found:
@@ -219,7 +239,7 @@ def get(
 @click.option("--items", is_flag=True, help="Delete all items of KEY, or a range of them, after confirmation.")
 @bound_options
 @click.option("--prefix", metavar="P", help="Delete all keys, or with --items all items, that begin with P.")
-@click.option("--yes", is_flag=True, help="With --prefix or --items: do not ask.")
+@click.option("--yes", is_flag=True, help="With --prefix, --items or --all: do not ask.")
 @click.option(
     "--overwrite", is_flag=True, help="Of items, also delete earlier values that are out of reach, as for keys."
 )
@@ -228,6 +248,7 @@ def get(
 @_pr_option
 @write_options
 @_atomic_option
+@all_option
 @_if_version_option
 @json_option
 @node_options()
@@ -242,6 +263,7 @@ def delete(
     yes: bool,
     overwrite: bool,
     atomic: bool,
+    every_kind: bool,
     if_version: int | None,
     context: str | None,
     as_json: bool,
@@ -253,7 +275,13 @@ def delete(
 
     It is not an error if KEY does not exist. Its items stay. With --prefix, delete many keys, and with --items, many
     items: the command says how many it has found, and asks. If it is interrupted, it can be run again.
+
+    If nothing is found, stderr names the other kinds of key that have the name or the prefix. --all deletes every kind,
+    and asks too. A client that still adds to a deleted counter brings back its own increments.
     """
+    if every_kind:
+        one_kind = {"atomic": atomic, "item": item, "items": items, "context": context, "if-version": if_version}
+        refuse_beside_all({**one_kind, "overwrite": overwrite, **needs})
     if items and (key is None or item is not None or context is not None):
         raise click.UsageError("--items needs KEY, and takes neither --item nor --context")
     if not items and (start is not None or stop is not None):
@@ -269,28 +297,61 @@ def delete(
         needs["overwrite"] = True
     seen = parse_context(context)
     with open_client(at, timeout) as client:
-        if key is None or items:
-            if key is None:
+        if key is not None and not items and not every_kind:
+            result = _delete_one(client, key, item, seen, if_version, needs, atomic=atomic)
+        else:
+            bounds = {"start": start, "stop": stop, "prefix": os.fsencode(prefix or "")}
+            if every_kind:
+                deleted = _delete_every_kind(client, key, bounds["prefix"] or b"", ask=not yes)
+            elif key is None:
                 deleted = _delete_all(client, prefix or "", ask=not yes, atomic=atomic, needs=needs)
             else:
-                bounds = {"start": start, "stop": stop, "prefix": os.fsencode(prefix or "")}
                 deleted = _delete_items(
                     (client.atomic if atomic else client).sorted_map(key), bounds, needs, ask=not yes
                 )
-            if as_json:
-                print_json({"deleted": deleted})
-            else:
+            result = {"deleted": deleted}
+            if not as_json:
                 click.echo(f"deleted {deleted}")
+        if as_json:
+            print_json(result)
+        if result["deleted"] or every_kind:
             return
-        name = key if item is None else item
-        if atomic:
-            existed = _atomic(client, key, item).delete(name, if_version=if_version)
-            if as_json:
-                print_json({"deleted": existed})
-            return
-        written = _ordinary(client, key, item).delete(name, context=seen, **needs)
-    if as_json:
-        print_json({"deleted": written is not None, **({} if written is None else _written_object(written))})
+        kind = kind_of(atomic=atomic, items=items or item is not None)
+        if key is None:
+            mention_others_of_prefix(client, os.fsencode(prefix or ""), but=kind)
+        elif (item, start, stop, prefix) == (None, None, None, None):
+            mention_others_of_name(client, key, but=kind, deleting=True)
+        else:
+            # Someone who deletes some items must not be told how to delete much more.
+            mention_others_of_name(client, key, but=kind)
+
+
+def _delete_one(
+    client: Client,
+    key: bytes,
+    item: bytes | None,
+    context: bytes | None,
+    if_version: int | None,
+    needs: dict[str, Any],
+    *,
+    atomic: bool,
+) -> dict[str, object]:
+    """Delete a key or an item, and return what ``--json`` prints."""
+    name = key if item is None else item
+    if atomic:
+        return {"deleted": _atomic(client, key, item).delete(name, if_version=if_version)}
+    written = _ordinary(client, key, item).delete(name, context=context, **needs)
+    return {"deleted": written is not None, **({} if written is None else _written_object(written))}
+
+
+def _delete_every_kind(client: Client, key: bytes | None, prefix: bytes, *, ask: bool) -> int:
+    """Delete all that has the name *key*, or else the *prefix*, after a confirmation if *ask*; return how many."""
+    find = partial(under_prefix, client, prefix) if key is None else partial(under_name, client, key)
+    if ask:
+        if not (found := tally(find())):
+            return 0
+        click.confirm(f"Delete {found}?", abort=True, err=True)
+    return delete_entries(client, find())
 
 
 def _delete_items(

@@ -1,64 +1,114 @@
-"""Points to the other kinds of key when ``get``, ``scan`` or ``count`` finds nothing: each has its own namespace."""
+"""Lets the kinds of key look like one store: the option ``--all``, and what a command says after it has found nothing.
 
-import time
-from collections.abc import Callable, Mapping
-from contextlib import suppress
-from functools import partial
+The hints go to stderr, and change no exit status.
+"""
+
+import os
+import shlex
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+import click
+from click.core import ParameterSource
 
 from dynafast import Client
-from dynafast._ext.keys import items_prefix
+from dynafast.cli.addresses import LAST
 from dynafast.cli.output import note
-from dynafast.client.calls import Call
-from dynafast.errors import DynafastError, RefusedError
-from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.client.kinds import Entry, Kind, probe_name, probe_prefix
+from dynafast.wording import count_text
 
 LOOK_S = 1.0  # for each kind: a hint must not hold up the command for long
+NAME_SHOWN_MAX = 100
+
+_NOUNS = {
+    Kind.ORDINARY: "ordinary key",
+    Kind.ITEM: "item",
+    Kind.COUNTER: "counter",
+    Kind.ATOMIC: "atomic key",
+    Kind.COLLECTION: "Redis collection",
+    Kind.ATOMIC_ITEM: "atomic item",
+}
+# What has the name, and the commands that read and that delete it.
+_OF_NAME = {
+    Kind.ORDINARY: ("an ordinary key has this name", "get", "delete"),
+    Kind.ITEM: ("this key has items", "items", "delete --items"),
+    Kind.COUNTER: ("a counter has this name", "counter value", "delete --items"),
+    Kind.ATOMIC: ("an atomic key has this name", "get --atomic", "delete --atomic"),
+    Kind.COLLECTION: ("a Redis collection has this name", None, "delete --atomic"),
+    Kind.ATOMIC_ITEM: ("this key has atomic items", "items --atomic", "delete --atomic --items"),
+}
+# What has the prefix, and the flags that select it.
+_OF_PREFIX = {
+    Kind.ORDINARY: ("ordinary keys", []),
+    Kind.ITEM: ("items or counters", ["--items"]),
+    Kind.ATOMIC: ("atomic keys", ["--atomic"]),
+    Kind.ATOMIC_ITEM: ("atomic items", ["--atomic", "--items"]),
+}
+
+all_option = click.option(
+    "--all", "every_kind", is_flag=True, help="Every kind: ordinary and atomic keys, their items, and counters."
+)
 
 
-def mention_other_key(client: Client, key: bytes, *, atomic: bool) -> None:
-    """Say what else has the name of a missing key."""
-    probes: dict[str, Callable[[], object]] = {}
-    if atomic:
-        probes["an ordinary key has this name: leave out --atomic"] = partial(client.get, key, timeout=LOOK_S)
-    else:
-        probes["an atomic key has this name: add --atomic"] = partial(_has_atomic_key, client, key)
-    probes["the key has items: see dynafast items KEY"] = lambda: client.sorted_map(key).count(limit=1, timeout=LOOK_S)
-    probes["the key has atomic items: see dynafast items --atomic KEY"] = lambda: client.atomic.sorted_map(key).count(
-        limit=1, timeout=LOOK_S
-    )
-    _mention(probes)
+def refuse_beside_all(options: Mapping[str, object]) -> None:
+    """Raise UsageError if any of these *options* is given, which apply to one kind only."""
+    for name, value in options.items():
+        if value is not None and (value is not False or name == "sloppy"):
+            raise click.UsageError(f"--all covers every kind of key, and --{name} is for one: leave out either")
 
 
-def mention_other_kinds(client: Client, prefix: bytes, *, atomic: bool, items: bool) -> None:
-    """Say what else has a prefix for which a listing with the flags *atomic* and *items* has found nothing."""
-    kinds = {
-        (False, False): ("there are ordinary keys: use neither --atomic nor --items", prefix),
-        (True, False): ("there are atomic keys: list them with --atomic alone", ATOMIC_PREFIX + prefix),
-        (False, True): ("there are items: list them with --items alone", items_prefix(prefix)),
-        (True, True): ("there are atomic items: use --atomic --items", ATOMIC_PREFIX + items_prefix(prefix)),
-    }
-    del kinds[atomic, items]
-    _mention({hint: partial(_has_any, client, start) for hint, start in kinds.values()})
+def kind_of(*, atomic: bool, items: bool) -> Kind:
+    """Return the kind that a command's flags select."""
+    if items:
+        return Kind.ATOMIC_ITEM if atomic else Kind.ITEM
+    return Kind.ATOMIC if atomic else Kind.ORDINARY
 
 
-def _mention(probes: Mapping[str, Callable[[], object]]) -> None:
-    with suppress(DynafastError):  # the command has its result, even if atomic keys are unavailable
-        for hint, finds in probes.items():
-            if finds():
-                note(f"dynafast: {hint}")
+def tally(entries: Iterable[Entry]) -> str:
+    """Return how many entries of each kind there are, such as "1 atomic key, 2 items"; empty if there are none."""
+    counts = Counter(entry.kind for entry in entries)
+    return ", ".join(count_text(count, _NOUNS[kind]) for kind, count in counts.items())
 
 
-def _has_atomic_key(client: Client, key: bytes) -> bool:
-    try:
-        return bool(client.atomic.get(key, timeout=LOOK_S))
-    except RefusedError as error:
-        return error.code == "wrong-type"  # a Redis collection
+def mention_others_of_name(client: Client, key: bytes, *, but: Kind | None, deleting: bool = False) -> None:
+    """Say what else has the name *key*, each with the command that reads it, or if *deleting*, that deletes it."""
+    for entry in probe_name(client, key, LOOK_S):
+        if entry.kind is but:
+            continue
+        sentence, reads, deletes = _OF_NAME[entry.kind]
+        name = _word(key, "KEY")
+        if deleting:
+            note(f"dynafast: {sentence}, which this delete does not cover: {_command(deletes.split(), name)}")
+        elif reads is None:
+            note(f"dynafast: {sentence}: redis-cli type {name}")
+        else:
+            window = ["--window", f"{entry.window_ms / 1000:.15g}"] if entry.window_ms else []
+            note(f"dynafast: {sentence}: {_command([*reads.split(), *window], name)}")
 
 
-def _has_any(client: Client, start: bytes) -> bool:
-    """Whether a short scan finds a stored key that begins with *start*."""
-    cursor, deadline = None, time.monotonic() + LOOK_S
-    while True:
-        keys, cursor, _ = client._run(partial(Call.keys, prefix=start, cursor=cursor, r=1, timeout=None))
-        if keys or cursor is None or time.monotonic() > deadline:
-            return bool(keys)
+def mention_others_of_prefix(client: Client, prefix: bytes, *, but: Kind) -> None:
+    """Say what else has a prefix, each with the variant of the present command that reaches it."""
+    verb = click.get_current_context().command.name or ""
+    where = "with this prefix" if prefix else "in the cluster"
+    for kind in probe_prefix(client, prefix, LOOK_S, but=but):
+        plural, flags = _OF_PREFIX[kind]
+        if verb == "delete" and "--items" in flags:
+            flags = ["--all"]  # for delete, --items means those of one key
+        selection = ["--prefix", _word(prefix, "P")] if prefix or verb == "delete" else []
+        note(f"dynafast: there are {plural} {where}: {_command([verb, *flags, *selection])}")
+
+
+def _word(name: bytes, placeholder: str) -> str:
+    """Return a key as a shell takes it, or the *placeholder* if it is not fit to be printed."""
+    text = os.fsdecode(name)
+    return shlex.quote(text) if text.isprintable() and len(text) <= NAME_SHOWN_MAX else placeholder
+
+
+def _command(words: list[str], key: str | None = None) -> str:
+    """Return a command line for the cluster of the present command, so that it is safe to paste."""
+    ctx = click.get_current_context()
+    if ctx.get_parameter_source("at") is ParameterSource.COMMANDLINE:
+        words = [*words, "--at", shlex.quote(",".join(ctx.meta.get(LAST + "--at", ctx.params["at"])))]
+    if key is not None:
+        words = [*words, "--", key] if key.lstrip("'").startswith("-") else [*words, key]
+    return " ".join(["dynafast", *words])

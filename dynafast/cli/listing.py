@@ -3,15 +3,19 @@
 import base64
 import json
 import sys
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from itertools import chain
 
 import click
 
 from dynafast import AtomicValue, Client, GetResult
-from dynafast.cli.kinds import mention_other_kinds
+from dynafast.cli.kinds import all_option, kind_of, mention_others_of_prefix, refuse_beside_all
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import open_stdout, print_json
+from dynafast.client.kinds import Entry, Kind, count_of, under_prefix
+
+SHOWN_EVERY = 10_000
 
 prefix_option = click.option(
     "--prefix", metavar="P", default="", help="Only keys that begin with P. Default: all keys."
@@ -25,30 +29,39 @@ _items_option = click.option("--items", is_flag=True, help="The items of the key
 @prefix_option
 @atomic_option
 @_items_option
+@all_option
 @click.option("--values", is_flag=True, help="Show the values too: one JSON object per key, in one line.")
 @node_options()
-def scan(*, prefix: str, atomic: bool, items: bool, values: bool, at: tuple[str, ...], timeout: float) -> None:
+def scan(
+    *, prefix: str, atomic: bool, items: bool, every_kind: bool, values: bool, at: tuple[str, ...], timeout: float
+) -> None:
     """List the keys of the cluster, one per line.
 
     They are not sorted. Keys that contain a newline are unambiguous only with --values, which writes keys
-    and values in base64. With --items, a line has a key, a tab and the name of an item.
+    and values in base64. With --items, a line has a key, a tab and the name of an item. With --all, a line begins
+    with the kind and a tab, and a counter has one line.
     """
+    if every_kind:
+        refuse_beside_all({"atomic": atomic, "items": items})
+    start = prefix.encode(errors="surrogateescape")
     with open_client(at, timeout) as client, open_stdout() as out:
         lines: Iterator[bytes]
-        if items:
+        if every_kind:
+            entries = under_prefix(client, start, values=values)
+            lines = (_entry_with_values(client, entry) if values else _entry_line(entry) for entry in entries)
+        elif items:
             lines = (
                 _values_line(found, key=key, item=item) if values else key + b"\t" + item
                 for key, item, found in _scan_items(client, prefix, atomic=atomic)
             )
         elif values:
-            start = prefix.encode(errors="surrogateescape")
             lines = (_values_line(found, key=key) for key, found in (client.atomic if atomic else client).items(start))
         else:
             lines = scan_keys(client, prefix, atomic=atomic)
-        if (first := next(lines, None)) is None:
-            mention_other_kinds(client, prefix.encode(errors="surrogateescape"), atomic=atomic, items=items)
-        else:
+        if (first := next(lines, None)) is not None:
             out.writelines(line + b"\n" for line in chain([first], lines))
+        elif not every_kind:
+            mention_others_of_prefix(client, start, but=kind_of(atomic=atomic, items=items))
 
 
 def scan_keys(client: Client, prefix: str, *, atomic: bool, r: int | None = None) -> Iterator[bytes]:
@@ -61,34 +74,80 @@ def scan_keys(client: Client, prefix: str, *, atomic: bool, r: int | None = None
 @prefix_option
 @atomic_option
 @_items_option
+@all_option
 @json_option
 @node_options()
-def count(*, prefix: str, atomic: bool, items: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Count the keys of the cluster. On a terminal, the number so far is shown while it grows."""
-    shown = sys.stderr.isatty()
-    number = 0
+def count(
+    *, prefix: str, atomic: bool, items: bool, every_kind: bool, as_json: bool, at: tuple[str, ...], timeout: float
+) -> None:
+    """Count the keys of the cluster. On a terminal, the number so far is shown while it grows.
+
+    With --all, each key, item and counter counts once, and --json has the number of each kind.
+    """
+    if every_kind:
+        refuse_beside_all({"atomic": atomic, "items": items})
+    start = prefix.encode(errors="surrogateescape")
+    kind = kind_of(atomic=atomic, items=items)
     with open_client(at, timeout) as client:
-        for number, _ in enumerate((_scan_items if items else scan_keys)(client, prefix, atomic=atomic), 1):
-            if shown and number % 10_000 == 0:
-                click.echo(f"\r{number}", nl=False, err=True)
-        if not (number or as_json):
-            mention_other_kinds(client, prefix.encode(errors="surrogateescape"), atomic=atomic, items=items)
-    if shown and number >= 10_000:
-        click.echo("\r", nl=False, err=True)
-    if as_json:
-        print_json({"items" if items else "keys": number})
+        if every_kind:
+            counts = _count(entry.kind for entry in under_prefix(client, start))
+        else:
+            counts = _count(kind for _ in (_scan_items if items else scan_keys)(client, prefix, atomic=atomic))
+            if not counts:
+                mention_others_of_prefix(client, start, but=kind)
+    if not as_json:
+        click.echo(counts.total())
+    elif every_kind:
+        print_json({"total": counts.total(), "kinds": {each.value: counts[each] for each in Kind}})
     else:
-        click.echo(number)
+        print_json({"items" if items else "keys": counts.total()})
+
+
+def _count(kinds: Iterable[Kind]) -> Counter[Kind]:
+    """Count *kinds*, and meanwhile show their number on a terminal."""
+    is_shown = sys.stderr.isatty()
+    counts = Counter[Kind]()
+    for number, kind in enumerate(kinds, 1):
+        counts[kind] += 1
+        if is_shown and number % SHOWN_EVERY == 0:
+            click.echo(f"\r{number}", nl=False, err=True)
+    if is_shown and counts.total() >= SHOWN_EVERY:
+        click.echo("\r", nl=False, err=True)
+    return counts
 
 
 def _scan_items(client: Client, prefix: str, *, atomic: bool) -> Iterator[tuple[bytes, bytes, GetResult | AtomicValue]]:
     return (client.atomic if atomic else client).scan_items(prefix.encode(errors="surrogateescape"))
 
 
+def _entry_line(entry: Entry) -> bytes:
+    return b"\t".join([entry.kind.value.encode(), entry.key, *([] if entry.item is None else [entry.item])])
+
+
+def _entry_with_values(client: Client, entry: Entry) -> bytes:
+    fields: dict[str, object] = {"kind": entry.kind.value, "key_b64": _text(entry.key)}
+    if entry.item is not None:
+        fields["item_b64"] = _text(entry.item)
+    if entry.found is not None:
+        fields["values_b64"] = _texts(entry.found)
+    if entry.kind is Kind.COUNTER:
+        fields |= counter_fields(client, entry)
+    return json.dumps(fields).encode()
+
+
+def counter_fields(client: Client, counter: Entry) -> dict[str, object]:
+    """Return the fields of a counter in JSON: its count, and the seconds of its window or None."""
+    return {"count": count_of(client, counter), "window": counter.window_ms / 1000 or None}
+
+
 def _values_line(found: GetResult | AtomicValue, **names: bytes) -> bytes:
-    values = [found.value or b""] if isinstance(found, AtomicValue) else found.values
     fields = {f"{field}_b64": _text(name) for field, name in names.items()}
-    return json.dumps({**fields, "values_b64": [_text(value) for value in values]}).encode()
+    return json.dumps({**fields, "values_b64": _texts(found)}).encode()
+
+
+def _texts(found: GetResult | AtomicValue) -> list[str]:
+    values = [found.value or b""] if isinstance(found, AtomicValue) else found.values
+    return [_text(value) for value in values]
 
 
 def _text(data: bytes) -> str:

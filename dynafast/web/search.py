@@ -4,6 +4,7 @@ from typing import Any
 
 from dynafast._ext.clock import to_seconds
 from dynafast._ext.keys import item_key
+from dynafast.client.kinds import counter_window_ms
 from dynafast.client.results import AtomicValue, GetResult
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, TooLargeError
 from dynafast.limits import KEY_MAX
@@ -44,11 +45,29 @@ async def _find_items(view: View, key: bytes, *, atomic: bool) -> dict[str, Any]
         place = {"partition": None, "preference": []}
     return {
         "atomic": atomic,
+        "counter": None if atomic else await _counter(view, key, [name for name, _ in found]),
         "first": [_item(name, result) for name, result in found[:ITEMS_SHOWN]],
         "more": cursor is not None or len(found) > ITEMS_SHOWN,
         "partition": place["partition"],
         "preference": place["preference"],
     }
+
+
+async def _counter(view: View, key: bytes, names: list[bytes]) -> dict[str, Any] | None:
+    """Return the counts of a key whose first items all belong to counters: one for each length of window."""
+    windows_ms = {counter_window_ms(key, name) for name in names}
+    if not names or None in windows_ms:
+        return None
+    counts = []
+    for window_ms in sorted(length or 0 for length in windows_ms):
+        window = window_ms / 1000 or None
+        try:
+            count = await view.client.counter(key, window=window).value(timeout=RESPONSE_S)
+        except DynafastError as error:
+            return {"error": str(error)}
+        # The count is a string, since JavaScript would round it.
+        counts.append({"count": str(count), "window": window})
+    return {"counts": counts}
 
 
 def _item(name: bytes, found: GetResult | AtomicValue) -> dict[str, Any]:

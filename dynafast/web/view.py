@@ -6,6 +6,7 @@ All who look at the same time share one collection, so that ten browsers cost a 
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from itertools import combinations
 from operator import itemgetter
 from typing import Any, Self
 
@@ -82,6 +83,27 @@ class State:
         rows = zip(*[told["regions"] for told in self.told.values() if "regions" in told], strict=True)
         return [max(of_region, key=itemgetter("reached")) for of_region in rows]
 
+    def region_problem(self) -> str | None:
+        """Name the regions that are down, or cut off from others; None if there are none."""
+        rows = [row for row in self.regions() if row["hosts"]]
+        reach = self._reach()
+        names = [row["name"] for row in rows]
+        found = [f"Region {name} is cut off or down" for name in names if not any(name in it for it in reach.values())]
+        # This server may reach both sides of a cut, so it goes by what the regions say of each other.
+        for one, other in combinations([name for name in names if name in reach], 2):
+            if other not in reach[one] or one not in reach[other]:
+                found.append(f"Region {other} is cut off from {one}")
+        found += [region_text(row) for row in rows if row["reached"] and not row["ready"]]
+        return ". ".join(found) or None
+
+    def _reach(self) -> dict[str, set[str]]:
+        """Return, for each region with a node that has responded, the regions that any of these nodes reaches."""
+        reach: dict[str, set[str]] = {}
+        for member in self.members:
+            if rows := self.told.get(member["name"], {}).get("regions"):
+                reach.setdefault(member["region"], set()).update(row["name"] for row in rows if row["reached"])
+        return reach
+
     def _responding(self) -> list[dict[str, Any]]:
         """Return the members in the client's region that have responded."""
         return [
@@ -118,6 +140,7 @@ class State:
             "time": self.time_s,
             "cluster": self.cluster,
             "problem": self.problem(),
+            "region_problem": self.region_problem(),
             "available_partitions": self.available(),
             "regions": [{**row, "text": region_text(row)} for row in self.regions()],
             "nodes": nodes,

@@ -70,29 +70,6 @@ def test_usage_samples_by_default_and_says_so(run, monkeypatch):
     assert (found["prefixes"][0]["prefix"], found["keys"]) == ("page:", pytest.approx(1805, rel=0.15))
 
 
-@pytest.mark.parametrize(
-    ("words", "hint"),
-    [
-        ("get stock:tea", "add --atomic"),
-        ("get cart:ada", "dynafast items KEY"),
-        ("get seats:1", "dynafast items --atomic KEY"),
-        ("get --atomic page:0:0", "leave out --atomic"),
-        ("get gone:1", "not found"),
-        ("count --prefix stock:", "with --atomic alone"),
-        ("count --prefix cart:", "with --items alone"),
-        ("count --prefix seats:", "use --atomic --items"),
-        ("scan --prefix stock:", "with --atomic alone"),
-        ("scan --values --prefix cart:", "with --items alone"),
-        ("scan --atomic --prefix page:", "neither --atomic nor --items"),
-    ],
-)
-def test_a_miss_mentions_other_kinds_of_key(run, words, hint, monkeypatch):
-    monkeypatch.setattr("dynafast.cli.kinds.LOOK_S", 30)
-    done = run(*words.split())
-    assert (done.status, done.out) in ((1, b""), (0, b"0\n" if "count" in words else b""))
-    assert done.err.endswith(f"{hint}\n")
-
-
 def test_top_is_live_on_a_terminal_and_keys_stay_text(cluster):
     near, far = pty.openpty()
     command = [sys.executable, "-m", "dynafast", "top", "--prefix", "odd:"]

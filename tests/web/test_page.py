@@ -117,6 +117,15 @@ def test_the_items_of_a_key_are_listed(cluster: Cluster, tab: Page, page: str) -
     assert tab.locator("#ring .badges .badge").count() == 3
 
 
+def test_a_counter_shows_its_count(cluster: Cluster, tab: Page, page: str) -> None:
+    with cluster.client() as one, cluster.client() as other:
+        one.counter("views").add(2**60)
+        other.counter("views").add(1)
+    tab.goto(f"{page}/#views")
+    expect(tab.locator("#found h3")).to_have_text(["Counter"], timeout=WAIT_MS)
+    expect(tab.locator("#found .values code")).to_have_text(str(2**60 + 1))
+
+
 def test_a_key_is_shown_on_each_of_its_replicas_and_kept_for_one_that_is_down(cluster: Cluster, tab: Page) -> None:
     with cluster.client() as client:
         client.put(b"cart", "Käse".encode())
@@ -177,6 +186,36 @@ def test_the_banner_counts_refused_requests(tab):
     tab.reload()
     banner = "Overloaded: 1,800 requests refused in the last minute"
     expect(tab.locator("#health")).to_have_text(banner, timeout=WAIT_MS)
+
+
+@pytest.mark.parametrize(
+    ("reach", "banner"),
+    [
+        ({"eu": "eu us", "us": "eu us"}, "All nodes are up"),
+        ({"eu": "eu", "us": "us"}, "Region us is cut off from eu"),
+        ({"eu": "eu"}, "Region us is cut off or down"),
+    ],
+)
+def test_nodes_are_grouped_by_region_and_the_banner_names_a_cut_one(tab, reach, banner):
+    """*reach*: each region that responds, and those that its nodes reach."""
+
+    def seen_from(region):
+        rows = [{"name": name, "hosts": 3, "reached": 3 * (name in reach[region])} for name in ("eu", "us")]
+        return [row | {"ready": row["reached"] > 0, "lag_seconds": 0.0} for row in rows]
+
+    def respond(route):
+        status = status_of(6, 1)
+        members = [member | {"region": ("eu", "us")[index % 2]} for index, member in enumerate(status["members"])]
+        told = {it["name"]: status | {"regions": seen_from(it["region"])} for it in members if it["region"] in reach}
+        state = State(status["cluster"] | {"region": "eu"}, members, told, Ring("1", [list(told)]))
+        route.fulfill(json=state.shown(""))
+
+    tab.route("**/cluster?*", respond)
+    tab.reload()
+    expect(tab.locator("#health")).to_have_text(banner, timeout=WAIT_MS)
+    headings = [text.split("\n")[0] for text in tab.locator("#nodes h3").all_inner_texts()]
+    assert headings == ["Region eu", "m1-0", "m3-0", "m5-0", "Region us", "m2-0", "m4-0", "m6-0"]
+    assert tab.evaluate("document.documentElement.scrollWidth") == 360
 
 
 def test_a_film_of_a_failed_run_plays_in_one_file(browser: Browser, tmp_path: Path) -> None:

@@ -55,8 +55,9 @@ function showRing(hosts) {
 }
 
 /** Return the class and the text of the banner. */
-function verdict({ problem, nodes, available_partitions: available }, down) {
-  if (problem) return ["bad", `Not all keys are served: ${problem}`];
+function verdict({ problem, nodes, region_problem: regional, available_partitions: available }, down) {
+  if (problem) return ["bad", regional ? `${regional}. Not all keys are served: ${problem}` : `Not all keys are served: ${problem}`];
+  if (regional) return ["bad", regional];
   const served = available.ordinary ? ", all keys are served" : ""; // nodes of earlier releases do not tell
   const refused = total(nodes.map((node) => node.refused));
   const overload = `${counted(refused, "request")} refused in the last minute`;
@@ -184,7 +185,13 @@ function showHosts(hosts, state, last, first, seconds) {
     if (seconds) extend(charts.get(name), knows ? total(since(last)) / seconds : null, since(first));
   }
   $("nodes").classList.toggle("many", hosts.length > CHARTED_MAX);
-  fill($("nodes"), ...hosts.map((host, number) => hostCard(host, number, state)));
+  const cards = hosts.map((host, number) => hostCard(host, number, state));
+  const grouped = state.regions.flatMap((region) => [regionHeading(region), ...cards.filter((_, i) => hosts[i].nodes[0].region === region.name)]);
+  fill($("nodes"), ...grouped, ...cards.filter((card) => !grouped.includes(card)));
+}
+
+function regionHeading(region) {
+  return make("li", { class: region.hosts && !region.ready ? "region cut" : "region" }, make("h3", {}, `Region ${region.name}`));
 }
 
 const health = (nodes) => (nodes.every(up) ? "up" : nodes.some((node) => node.answers) ? "busy" : "down");
@@ -210,7 +217,7 @@ function hostCard({ name, nodes }, number, state) {
       make("p", { class: "stored" }, storedText(responding, state.cluster)));
   } else {
     const kept = state.nodes.flatMap((other) => other.hints).filter((hint) => hostOf.get(hint.target) === name);
-    card.append(make("p", { class: "stored" }, `Other nodes hold ${total(kept.map((hint) => hint.count)).toLocaleString("en")} hints for it.`));
+    card.append(make("p", { class: "stored" }, `Other nodes hold ${counted(total(kept.map((hint) => hint.count)), "hint")} for it.`));
   }
   return card;
 }
@@ -272,12 +279,18 @@ function describeItems(items) {
   if (items.error) return [make("p", { class: "hint" }, `${kind} cannot be read now: ${items.error}`)];
   const { partitions, replicas } = history.at(-1).cluster;
   const names = items.preference.slice(0, replicas);
-  const notes = items.more ? ["There may be more: dynafast items KEY lists them all."] : [];
+  const notes = items.more && !items.counter?.counts ? ["There may be more: dynafast items KEY lists them all."] : [];
   if (items.partition !== null) {
     const marks = names.map((name, i) => ({ name: hostOf.get(name), label: String(i + 1), kind: "same" }));
     ring.showKey(items.partition / partitions, (items.partition + 1) / partitions, marks);
     notes.push(`The items are in partition ${items.partition} of ${partitions}, on ${names.join(", ")}.`);
   }
+  if (items.counter?.counts) {
+    const counts = items.counter.counts.map(({ count, window }) =>
+      make("li", {}, make("code", {}, count), make("small", {}, window ? `in the present window of ${window} s` : "in total")));
+    return [make("h3", {}, "Counter"), make("ul", { class: "values" }, ...counts), make("p", { class: "hint" }, notes.join(" "))];
+  }
+  if (items.counter) notes.unshift(`These belong to a counter, which cannot be read now: ${items.counter.error}.`);
   const rows = items.first.map(({ name, values }) =>
     make("li", {}, make("code", {}, text(name)), ...values.map((value) => make("code", {}, text(value)))));
   return [make("h3", {}, kind), make("ul", { class: "values" }, ...rows), make("p", { class: "hint" }, notes.join(" "))];
