@@ -1,7 +1,7 @@
 """Members as operators see them: grouped into hosts, which are machines. It works on the ``members`` of STATUS."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from dynafast.address import host_of, is_loopback
@@ -17,6 +17,25 @@ def by_host(members: Iterable[Member]) -> dict[str, list[Member]]:
     for member in sorted(members, key=lambda member: (_natural(member["host"]), _natural(member["name"]))):
         hosts.setdefault(member["host"], []).append(member)
     return hosts
+
+
+def may_lose_host(staying: Mapping[Any, int], region: object, replicas: int, *, closing: bool) -> bool:
+    """Whether a host may go without ``--accept-loss``. Its region must keep a host for each replica.
+
+    Args:
+        staying: how many other hosts stay in each region. A cluster without regions counts as one.
+        region: that of the host.
+        replicas: N.
+        closing: whether the region may shrink further, as long as another is larger. That one then keeps its seats.
+    """
+    left = staying.get(region, 0)
+    return left >= replicas or (closing and any(count > left for count in staying.values()))
+
+
+def silent_regions(members: Collection[Member]) -> list[str]:
+    """Return the regions that have members, none of which responds."""
+    responding = {member.get("region") for member in members if member["alive"]}
+    return sorted({member["region"] for member in members if "region" in member} - responding)
 
 
 def _natural(name: str) -> str:

@@ -8,6 +8,9 @@ lost its owner gets one, as it did while that owner was down. And a host that is
 With regions, a quorum of up to N counts only the seats of this node's region, and only those seats get fallbacks. A
 larger quorum *spans regions*. It counts all seats, and must include a local quorum and a node of another region.
 Without the first, ``r=4`` could miss a write that ``r=2`` must see.
+
+A region with a single host holds only the seats that the cluster's own quorums need (`dynafast.core.cluster.regions`).
+A request that wants more of them, such as ``r=3``, also asks the node in another region that keeps the rest.
 """
 
 from dynafast.errors import BadRequestError, UnavailableError
@@ -93,6 +96,8 @@ cdef class Quorum(NodeOperation):
             self.enter(table.me, self.slots[target].expected, target)
         if max(need, primaries) > self.view.replicas:
             self.span_regions()
+        elif self.view is not table.view and max(need, primaries) > table.local_quorum:
+            _enter_keepers(self)
         return 0
 
     cdef int check_reachable(self) except -1:
@@ -528,6 +533,17 @@ cdef inline void _fill(Slot *slot, Quorum quorum, Peer who, SeatMask expected, i
     slot.target = target
     slot.expected = expected
     slot.peer = <PyObject *>who
+
+
+cdef int _enter_keepers(Quorum quorum) except -1:
+    """Add the nodes of other regions that keep seats of this region."""
+    cdef const SeatMask *masks = quorum.table.view.row(quorum.partition)
+    cdef tuple holders = quorum.table.view.holders[quorum.partition]
+    cdef int i
+    for i in range(len(holders)):
+        if (<Peer>holders[i]).remote and masks[i] & quorum.scope:
+            quorum.enter(holders[i], masks[i], target=-1)
+    return 0
 
 
 cdef bint _has_remote_vote(Quorum quorum, bint pending, bint synced) noexcept:

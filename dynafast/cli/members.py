@@ -52,7 +52,8 @@ def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, 
     """Decommission node or host NAME, which hands over its data.
 
     Its process exits with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
-    be left, unless another node stays on the host of this one. NAME may be the node's id, as `status` shows it.
+    be left, unless another node stays on the host of this one. A region may shrink further, and close, while another is
+    at least as large. NAME may be the node's id, as `status` shows it.
     """
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
@@ -148,7 +149,8 @@ def weight(*, name: str, share: int, wait: bool, as_json: bool, at: tuple[str, .
 def plan() -> None:
     """Show how much data a change would move between which nodes.
 
-    It also shows each disk afterwards, and warns of those that may be too small. Nothing is changed.
+    It also shows each disk afterwards, and warns of those that may be too small. With regions, it shows how many failed
+    hosts each kind of key survives. Nothing is changed.
     """
 
 
@@ -348,8 +350,15 @@ def _show_plan(at: tuple[str, ...], timeout: float, *, as_json: bool, **wish: An
     if disks := found.get("disks"):  # earlier releases do not tell
         click.echo("")
         print_table(("disk of", "data", "data after", "free", "free after"), [_disk_row(disk) for disk in disks])
+    if survives := found.get("survives"):
+        click.echo("")
+        print_table(("keys", "failed hosts survived", "after"), [_survives_row(row) for row in survives])
     for warning in found["warnings"]:
         print_text(f"warning: {warning}")
+
+
+def _survives_row(row: dict[str, Any]) -> list[object]:
+    return ["atomic" if row["region"] is None else f"ordinary, in {row['region']}", row["before"], row["after"]]
 
 
 def _disk_row(disk: dict[str, Any]) -> list[object]:

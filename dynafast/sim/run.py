@@ -24,6 +24,7 @@ from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks import derived, excuses, invariants
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.checks.tolerance import ToleranceWatch
 from dynafast.sim.coverage import rules, watching
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
@@ -123,7 +124,7 @@ class Simulation(SimulatedCluster):
         """Say why the cluster has not come to rest, or None."""
         if not all(task.done for task in self._clients):
             return "a client is not done"
-        if self.changing:
+        if self.changing or self.procedures:
             return f"a change is in progress: {' '.join(host.name for host in self.changing)}"
         if self.running != self.hosts:
             return "a machine is down"
@@ -164,6 +165,7 @@ class Simulation(SimulatedCluster):
             self._crowds.append(self._counter_users)
         self._clients += [task for crowd in self._crowds for task in crowd.tasks]
         self.begin_faults()
+        ToleranceWatch(self).watch()
         if not self.options.workloads:  # those account for every key
             AvailabilityWatch(self).watch()
         if self.format < NEW_FORMAT:

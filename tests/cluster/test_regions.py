@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import sys
 import time
 from contextlib import contextmanager
 
@@ -17,6 +18,7 @@ from tests.cluster.command import run, said
 from tests.cluster.load import eventually
 from tests.web.conftest import web_of
 
+DYNAFAST = [sys.executable, "-m", "dynafast"]
 SMALL = ["--memory", "64"]
 
 
@@ -128,6 +130,14 @@ def test_a_region_that_is_cut_off_can_back_up_its_ordinary_keys(two, eu, tmp_pat
         assert {"region": "eu", "keys": 2}.items() <= json.loads(done.stdout).items()
         with pytest.raises(BackupError, match="has backups of the whole cluster"):
             dynafast.backup(eu, tmp_path / "whole", prefix="saved/", local=True)
+        command = [*DYNAFAST, "backup", str(tmp_path / "waits"), "--at", two.addresses[0]]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as waiting:
+            warning = waiting.stderr.readline()
+            is_waiting = waiting.poll() is None
+            waiting.kill()
+        assert is_waiting
+        assert "region us is not responding" in warning
+        assert "--local" in warning
     with Cluster(1, partitions=8) as other, other.client() as client:
         assert "would delete all atomic keys" in said(run(other, "restore", tmp_path / "eu", "--exact"))[1]
         assert "only the ordinary keys of region eu" in said(run(other, "restore", tmp_path / "eu"))[1]
@@ -139,7 +149,18 @@ def test_changes_of_members_and_their_plans_stay_within_a_region(two):
     plan = json.loads(run(two, "plan", "join", "--zone", "us-2", "--json").stdout)
     assert {move["from"] for move in plan["moves"]} == {node.name for node in two.region("us")}
     assert "in none of the cluster's regions" in said(run(two, "plan", "join", "--zone", "asia"))[1]
-    assert "2 hosts for 3 replicas in region us" in said(run(two, "leave", two.region("us")[0].name))[1]
+    name = two.region("us")[0].name
+    assert "2 hosts for 3 replicas in region us" in said(run(two, "remove", name))[1]
+    text = said(run(two, "plan", "leave", name))[1]
+    assert "ordinary, in eu 1 1 ordinary, in us 1 0 atomic 2 1" in text
+    assert "warning: in region us, 2 hosts for 3 replicas" in text
+    assert "warning: atomic keys would survive 1 failed host, and not 2 as now" in text
+
+
+def test_bench_takes_the_quorums_that_the_nodes_take(two):
+    words = ("bench", "--seconds", "1", "--warmup", "0", "--records", "10", "--rate", "10")
+    assert run(two, *words, "--w", "4", "--r", "6").returncode == 0
+    assert "--w 7 is more than the cluster's 6 replicas" in said(run(two, *words, "--w", "7"))[1]
 
 
 def serve(tmp_path, *options):
@@ -224,7 +245,8 @@ def test_a_lost_region_is_removed_and_rebuilt_while_the_other_serves():
         with cluster.client(timeout=20) as eu:
             for node in lost:
                 eu.put(f"before {node.name} was removed", b"v")
-                assert said(run(cluster, "remove", node.name, "--accept-loss"))[0] == 0
+                wait = ["--wait"] if node is lost[-1] else []
+                assert said(run(cluster, "remove", node.name, "--accept-loss", *wait))[0] == 0
                 cluster.nodes.remove(node)
             eventually(lambda: eu.status()["available_partitions"]["atomic"]["write"] == 8, "eu has all seats")
             assert eu.atomic.get("stock").value == b"7"

@@ -2,14 +2,17 @@
 
 import json
 import shlex
+from random import Random
 
 import pytest
 from click.testing import CliRunner
 
 from dynafast.cli.sim import sim
 from dynafast.sim.explore.search import explore
+from dynafast.sim.faults.registry import FAULTS
 from dynafast.sim.registry import play
 from dynafast.sim.run import simulate
+from dynafast.sim.scenarios.cluster import ScenarioCluster
 
 
 def call(*words):
@@ -58,3 +61,15 @@ def test_each_region_needs_a_node():
 def test_copies_of_a_cluster_with_regions_equal_it():
     result = simulate(1, nodes=4, regions=2, ops=100, faults=["cut_region"], workloads=["feed", "standby", "backup"])
     assert result.violation is None
+
+
+def test_the_operator_closes_a_region_and_opens_it_again():
+    cluster = ScenarioCluster(nodes=4, regions=2, replicas=2, distance_ms=2)
+    cluster.begin()
+    cluster.fill(8)
+    cluster.sim.faulty = True
+    zone = FAULTS["close_region"](cluster.sim, Random(1))
+    cluster.until(lambda: all(host.zone != zone for host in cluster.hosts), "the region is closed")
+    cluster.rest()
+    assert [host.name for host in cluster.hosts if host.zone == zone] == ["n4", "n5"]
+    cluster.finish()

@@ -4,6 +4,7 @@ The cluster changes one node at a time, and checks each change. A call for a hos
 which the cluster would refuse a later node, so that it does not leave a machine half changed.
 """
 
+from collections import Counter
 from collections.abc import Generator, Sequence
 from typing import Any
 
@@ -12,7 +13,7 @@ from dynafast._ext.client.messages import Request
 from dynafast.client.calls.base import Step
 from dynafast.client.calls.scan import ScanCalls
 from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
-from dynafast.hosts import Member, by_host
+from dynafast.hosts import Member, by_host, may_lose_host
 from dynafast.protocol import Op, Status
 
 _Change = Generator[Step, Any, dict[str, Any]]
@@ -55,7 +56,7 @@ class MemberCalls(ScanCalls):
         _check_states(op, name, hosts[name])
         accepts_loss = op is Op.REMOVE and fields[0]
         if op in (Op.LEAVE, Op.REMOVE) and not accepts_loss:
-            _check_enough_hosts(name, status)
+            _check_enough_hosts(op, name, status)
         return (yield from self._change_host(op, hosts[name], fields))
 
     def _change_host(self, op: Op, nodes: Sequence[Member], fields: Sequence[object]) -> _Change:
@@ -103,14 +104,18 @@ def _check_states(op: Op, host: str, nodes: Sequence[Member]) -> None:
         raise RefusedError(f"{node['name']} of host {host} {problem}", {"name": node["name"]}, code=code)
 
 
-def _check_enough_hosts(host: str, status: dict[str, Any]) -> None:
-    """Raise RefusedError if the cluster would have fewer hosts than replicas without *host*."""
-    staying = {member["host"] for member in status["members"] if member["status"] != Status.LEAVING} - {host}
+def _check_enough_hosts(op: Op, host: str, status: dict[str, Any]) -> None:
+    """Raise RefusedError if the nodes would refuse the last worker of *host*, since too few hosts would be left."""
+    regions = {member["host"]: member.get("region") for member in status["members"]}
+    others = {member["host"] for member in status["members"] if member["status"] != Status.LEAVING} - {host}
+    staying = Counter(regions[other] for other in others)
+    region = regions[host]
     replicas = status["cluster"]["replicas"]
-    if len(staying) < replicas:
+    if not may_lose_host(staying, region, replicas, closing=op is Op.LEAVE):
+        where = "" if region is None else f" in region {region}"
         raise RefusedError(
-            f"without {host} there would be {len(staying)} hosts for {replicas} replicas:"
+            f"without {host} there would be {staying[region]} hosts for {replicas} replicas{where}:"
             " let another machine join first, or replace this one",
-            {"hosts": len(staying), "replicas": replicas},
+            {"hosts": staying[region], "replicas": replicas},
             code="too-few-hosts",
         )

@@ -3,25 +3,28 @@
 Placement is a pure function of the members, so a plan computes it for the members as they would be, and changes
 nothing. The id of a new node is not known before it joins. So the plan for a join uses an id of its own: the real join
 moves about as many partitions, but not the same ones.
+
+With regions, a plan also says how many failed hosts each kind of key survives, before and after the change.
 """
 
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.placement import Member
 from dynafast.core.cluster.regions import place_regions, zone_problem
+from dynafast.core.cluster.tolerance import Tolerance, tolerance_of
 from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import BadRequestError, RefusedError
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
 from dynafast.storage.interface import Space
-from dynafast.wording import size_text
+from dynafast.wording import count_text, size_text
 
 SAFE_SHARE = 0.8  # of a disk's spare space: sizes are estimates, and compaction needs more space as the data grows
 
@@ -45,9 +48,10 @@ class Planner(RequestHandler):
         ]
         after = self._changed(members, fields[0])
         assumed = _assumptions(fields[0], after)
+        survived = _survived(tolerance_of(members, cluster.facts), tolerance_of(after, cluster.facts), cluster.facts)
         holders = [set(cluster.seats.holders(partition)) for partition in range(cluster.facts.partitions)]
         compare = partial(_compare, members, after, holders, cluster.facts)
-        self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, assumed)))
+        self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, assumed, survived)))
 
     def _changed(self, members: list[Member], change: object) -> list[Member]:
         match change:
@@ -90,19 +94,21 @@ class Planner(RequestHandler):
             return on_host
         raise unknown_node(name)
 
-    def _told(self, moves: "_Moves", assumed: list[str]) -> dict[str, object]:
+    def _told(self, moves: "_Moves", assumed: list[str], survived: "list[_Survived]") -> dict[str, object]:
         size = self._partition_size(moves.held)
         rows = [
             {"from": self._name(source), "to": self._name(to), "partitions": count, "bytes": count * size}
             for (source, to), count in sorted(moves.counts.items(), key=lambda item: (item[0][0] or b"", item[0][1]))
         ]
         disks = self._disks(moves, size)
+        risks = [one.warning() for one in survived] + [disk.warning() for disk in disks]
         return {
             "moves": rows,
             "partitions": moves.counts.total(),
             "bytes": moves.counts.total() * size,
             "disks": [disk.to_wire() for disk in disks],
-            "warnings": [*assumed, *moves.warnings, *filter(None, (disk.warning() for disk in disks))],
+            "warnings": [*assumed, *moves.warnings, *filter(None, risks)],
+            **({"survives": [one._asdict() for one in survived]} if survived else {}),
         }
 
     def _usage(self, id: bytes) -> tuple[int, Space | None]:
@@ -165,6 +171,32 @@ class _Disk:
         )
 
 
+class _Survived(NamedTuple):
+    """The failed hosts that the ordinary keys of a region survive, or else atomic keys. None: it has no hosts."""
+
+    region: str | None
+    before: int | None
+    after: int | None
+
+    def warning(self) -> str | None:
+        """Say so if the change makes these keys less available."""
+        if self.before is None:
+            return None
+        if self.after is None:
+            return f"region {self.region} would serve nothing any more: point its programs at another region first"
+        if self.after >= self.before:
+            return None
+        keys = "atomic keys" if self.region is None else f"ordinary keys in region {self.region}"
+        return f"{keys} would survive {count_text(self.after, 'failed host')}, and not {self.before} as now"
+
+
+def _survived(before: Tolerance, after: Tolerance, facts: ClusterFacts) -> list[_Survived]:
+    if not facts.regions:
+        return []
+    ordinary = map(_Survived, facts.regions, before.ordinary, after.ordinary)
+    return [*ordinary, _Survived(None, before.atomic, after.atomic)]
+
+
 @dataclass(frozen=True, slots=True)
 class _Moves:
     """What a change moves, in partitions.
@@ -207,7 +239,6 @@ def _compare(before: list[Member], after: list[Member], holders: list[set[bytes]
         for was, will_be in zip(held, wanted, strict=True):
             gone = [id for id in was if id not in targets]
             for id in [id for id in will_be if id not in having]:
-                having.add(id)  # it may get the seats of an empty region too
                 moves.counts[gone.pop() if gone else None, id] += 1
         moves.held.update(serving)
         moves.received.update(targets - serving)

@@ -2,7 +2,10 @@
 
 * `entries`: one entry for each member, which gossip merges.
 * `placement`: computes the targets of each partition from the members.
+* `regions`: places each region by itself, and says who keeps the seats that a region cannot hold.
 * `seats`: which nodes serve each partition now.
+* `sources`: from which of them a node should copy.
+* `tolerance`: how many hosts may fail.
 * `identity`: what a data directory stores of all this.
 * `state`: `ClusterState` joins them, and derives the view that requests use.
 """

@@ -67,6 +67,11 @@ class ClusterFacts:
         """How many seats of its own region a quorum over all regions must include."""
         return max(self.local_replicas // 2 + 1, self.read_quorum, self.write_quorum)
 
+    @property
+    def seats_to_serve(self) -> int:
+        """How many of its seats a region needs to serve by itself. Retries and backups must meet every write."""
+        return max(self.local_quorum, self.local_replicas - self.write_quorum + 1)
+
     def region_of(self, zone: str) -> int:
         """Return the number of the region with whose name a member's zone begins."""
         return next((number for number, name in enumerate(self.regions) if zone.startswith(name)), 0)

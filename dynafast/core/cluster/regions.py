@@ -4,16 +4,33 @@ A seat's number fixes its region. With N = 3, seats 0 to 2 belong to the first r
 Each region is placed by itself, and its seats move only to its own targets. So any two quorums of one region share a
 seat, just as in a cluster without regions, which this module treats as a single region.
 
-The first region that has members keeps the seats of those that have none. Otherwise nobody could hand them over later.
+Two kinds of seats are *kept* by the region that has the most hosts:
+
+* All seats of a region without members. Otherwise nobody could hand them over later.
+* Those that a region with a single host does not need for its quorums, once another region has N hosts. Atomic keys
+  need four of six seats, so they would otherwise stop with that one host.
+
+For example, the hosts A, B and C are in the first region, and D and E join the second:
+
+    seat       0  1  2  3  4  5
+    at first   A  B  C  A  B  C
+    with D     A  B  C  D  D  C
+    with E     A  B  C  D  E  E
+
+A kept seat is a seat like any other, and quorums count it wherever it is. So this module only affects availability, and
+nodes that disagree on it lose nothing.
 
 May not: keep state, or do I/O.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.placement import Member, Placement, place
+from dynafast.core.cluster.seats import SeatGroup
+
+Targets = Sequence[list[bytes]]  # those of one partition in each region; none in a region without members
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,17 +39,17 @@ class Placements:
 
     Attributes:
         members: those of all regions, sorted by id.
-        regions: in the order of `ClusterFacts.regions`.
+        regions: in the order of `ClusterFacts.regions`; None for a region without members.
         warnings: those of the regions that have members.
     """
 
     members: tuple[Member, ...]
-    regions: tuple[Placement, ...]
+    regions: tuple[Placement | None, ...]
     warnings: tuple[str, ...]
 
     def preferences(self, partition: int) -> list[list[bytes]]:
         """Return the preference list of a partition in each region, as node ids."""
-        return [[one.members[index].id for index in one.ring.at(partition)] for one in self.regions]
+        return [[one.members[index].id for index in one.ring.at(partition)] if one else [] for one in self.regions]
 
 
 def place_regions(
@@ -40,22 +57,76 @@ def place_regions(
 ) -> Placements:
     """Place each region. *placing* is `place`, or a version of it that remembers results."""
     ordered = tuple(sorted(members, key=lambda member: member.id))
-    placed: dict[int, Placement] = {}
+    regions: list[Placement | None] = []
+    warnings: list[str] = []
     for region in range(facts.region_count):
-        if own := tuple(member for member in ordered if facts.region_of(member.zone) == region):
-            placed[region] = placing(own, partitions=facts.partitions, replicas=facts.local_replicas)
-    keepers = placed[min(placed)]
-    regions = tuple(placed.get(region, keepers) for region in range(facts.region_count))
-    return Placements(ordered, regions, tuple(warning for one in placed.values() for warning in one.warnings))
+        own = tuple(member for member in ordered if facts.region_of(member.zone) == region)
+        placement = placing(own, partitions=facts.partitions, replicas=facts.local_replicas) if own else None
+        regions.append(placement)
+        if placement is not None:
+            where = f"in region {facts.regions[region]}, " if facts.regions else ""
+            warnings += [where + warning for warning in placement.warnings]
+    return Placements(ordered, tuple(regions), tuple(warnings))
 
 
-def in_turns(preferences: Sequence[Sequence[bytes]], partition: int) -> list[bytes]:
+def group_seats(
+    facts: ClusterFacts, targets: Targets, owners: Mapping[int, bytes], *, is_mixed: bool = False
+) -> list[SeatGroup]:
+    """Return all seats of a partition in groups, each with the targets among which its seats are shared out.
+
+    Args:
+        facts: those of the cluster.
+        targets: those of the partition.
+        owners: the node that serves each seat now, unless it has none.
+        is_mixed: whether a member runs release 0.4.0. Such a node would never agree to the handovers that follow from
+            the present rules. So its rules apply: only the seats of empty regions are kept, by the first with members.
+    """
+    groups = []
+    for region, local in enumerate(targets):
+        seats = facts.seats_in(region)
+        count = len(seats) if is_mixed and local else held_count(facts, local, targets)
+        if held := seats[:count]:
+            groups.append(SeatGroup(held, [owners[seat] for seat in held if seat in owners], local))
+        if kept := seats[count:]:
+            keeping = [owners[seat] for seat in kept if seat in owners]
+            keepers = _first_with_members(targets) if is_mixed else choose_keepers(targets, keeping, [*owners.values()])
+            groups.append(SeatGroup(kept, keeping, keepers[: len(kept)]))
+    return groups
+
+
+def held_count(facts: ClusterFacts, local: Sequence[bytes], targets: Targets) -> int:
+    """Return how many of its own seats the region holds whose targets are *local*. The others are kept."""
+    if not local:
+        return 0
+    if len(local) == 1 and any(len(others) == facts.local_replicas for others in targets):
+        return facts.seats_to_serve
+    return facts.local_replicas
+
+
+def choose_keepers(targets: Targets, keeping: Collection[bytes], owners: Sequence[bytes]) -> list[bytes]:
+    """Return the targets of the region that has the most: first those *keeping* the seats now, then the least seated.
+
+    Among equal choices the seats stay where they are. If they moved, their new owner might get them while it still has
+    the seats that a joining node is streaming, and the cluster would depend on that one host until the stream ends.
+
+    *owners* lists each node once for each seat that it has of the partition.
+    """
+    largest = max(targets, key=lambda local: (len(local), sum(id in local for id in keeping)))
+    return sorted(largest, key=lambda id: (id not in keeping, owners.count(id)))
+
+
+def _first_with_members(regions: Targets) -> list[bytes]:
+    return next(ids for ids in regions if ids)
+
+
+def in_turns(preferences: Targets, partition: int) -> list[bytes]:
     """Return one order of all regions' nodes. Each region is the first for its share of the partitions.
 
     The first replica leads GC, and the agreements on a busy atomic key.
     """
-    first = partition % len(preferences)
-    return list(dict.fromkeys([id for ids in (*preferences[first:], *preferences[:first]) for id in ids]))
+    filled = [ids or _first_with_members(preferences) for ids in preferences]
+    first = partition % len(filled)
+    return list(dict.fromkeys([id for ids in (*filled[first:], *filled[:first]) for id in ids]))
 
 
 def zone_problem(zone: str, regions: Sequence[str]) -> str | None:

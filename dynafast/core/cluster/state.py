@@ -26,7 +26,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, Membership, arrived_at_host
 from dynafast.core.cluster.identity import ClusterFacts, Given
 from dynafast.core.cluster.placement import Member, Placement
-from dynafast.core.cluster.regions import Placements, in_turns, place_regions
+from dynafast.core.cluster.regions import Placements, group_seats, in_turns, place_regions
 from dynafast.core.cluster.seats import Seat, SeatGroup, SeatMap, pack, repack, unpack
 from dynafast.errors import InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
@@ -116,6 +116,7 @@ class ClusterState:
         view: which nodes serve each partition, for the request path.
         region: the number of this node's region.
         local_view: as *view*, but with only the nodes and seats of that region. Without regions it is *view* itself.
+        is_mixed: whether a member is known to run release 0.4.0, whose rules for regions then apply (`group_seats`).
         ended: why this node has ended itself: ``left``, ``removed``, ``stale`` (its data directory is an old copy) or
             ``copy`` (its data directory is a copy of that of a running node); None while it serves.
     """
@@ -155,6 +156,8 @@ class ClusterState:
         self.peers: dict[bytes, Peer] = {}
         self.reports: dict[bytes, Report] = {}
         self.peer_ops: dict[bytes, frozenset[int]] = {}
+        self.is_mixed = False
+        self._with_earlier_rules: set[bytes] = set()
         self._hosts: dict[str, int] = {}  # label of a host -> its number
         self.region = facts.region_of(own.zone)
         self.me = self._peer(own)
@@ -254,6 +257,24 @@ class ClusterState:
         if report.is_nearly_full != was_nearly_full:
             self._stale.update(range(self.facts.partitions))
             self.refresh_some()
+
+    def hear_rules(self, id: bytes, *, are_earlier: bool) -> None:
+        """Note by which rules node *id* shares out the seats of regions, according to its HELLO."""
+        if are_earlier and self.facts.regions:
+            self._with_earlier_rules.add(id)
+        else:
+            self._with_earlier_rules.discard(id)
+        if self._follow_rules():
+            self.refresh_some()
+
+    def _follow_rules(self) -> bool:
+        """Bring `is_mixed` up to date. Return whether it has changed, which makes all partitions stale."""
+        is_mixed = any(map(self.membership.is_member, self._with_earlier_rules))
+        if is_mixed == self.is_mixed:
+            return False
+        self.is_mixed = is_mixed
+        self._stale.update(range(self.facts.partitions))
+        return True
 
     def _is_nearly_full(self, id: bytes) -> bool:
         return id in self.reports and self.reports[id].is_nearly_full
@@ -436,13 +457,13 @@ class ClusterState:
         return regions[0][:] if len(regions) == 1 else list(dict.fromkeys(chain.from_iterable(regions)))
 
     def seat_groups(self, partition: int) -> list[SeatGroup]:
-        """Return the seats of *partition* region by region, each with the targets among which they are shared out."""
-        owners = sorted(self.seats.owners[partition].items())
-        groups = []
-        for region, targets in enumerate(self._targets[partition]):
-            seats = self.facts.seats_in(region)
-            groups.append(SeatGroup(seats, [owner.node for seat, owner in owners if seat in seats], targets))
-        return groups
+        """Return the seats of *partition* in groups, each with the targets among which its seats are shared out."""
+        owners = {seat: owner.node for seat, owner in self.seats.owners[partition].items()}
+        return group_seats(self.facts, self._targets[partition], owners, is_mixed=self.is_mixed)
+
+    def seats_held(self, view: View) -> int:
+        """Return how many seats of a partition the nodes of *view* have at least, while none is lost or moving."""
+        return view.replicas if view is self.view else self.facts.seats_to_serve
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -511,6 +532,7 @@ class ClusterState:
         known = self.membership.entries.values()
         moved = self.seats.update([self.own if entry.id == self.own.id else entry for entry in known])
         self._stale |= moved
+        self._follow_rules()
         before = self._to_place
         self._to_place = tuple(Member(id=it.id, weight=it.weight, zone=it.zone, host=it.host) for it in placed)
         if before and before != self._to_place:
@@ -550,11 +572,11 @@ class ClusterState:
         holders = [(peers[id], mask) for id, mask in row.items()]
         self.view.set_row(partition, holders, extras, [peers[id] for id in preference])
         if self.local_view is not self.view:
-            order = [peers[id] for id in preferences[self.region] if not peers[id].remote]
+            order = [peers[id] for id in preferences[self.region]]
             self.local_view.set_row(partition, self._local_holders(holders), (), order)
 
     def _local_holders(self, holders: list[tuple[Peer, int]]) -> list[tuple[Peer, int]]:
-        """Leave out the remote holders, even those that still keep a seat of this region: no request may go to them."""
+        """Leave out the remote holders, even those that keep a seat of this region: nothing is relayed to them."""
         scope = self.local_view.scope
         return [(peer, mask & scope) for peer, mask in holders if mask & scope and not peer.remote]
 

@@ -125,6 +125,7 @@ class Links:
             peer.link.close()
         ops = fields.get("ops")
         cluster.peer_ops[peer.id] = frozenset(filter(is_uint, ops)) if isinstance(ops, list) else UNLISTED_OPS
+        cluster.hear_rules(peer.id, are_earlier="opens_regions" not in fields)
         peer.knows_replace = cluster.knows(peer, Op.REPLACE)
         peer.link = connection
         runner.progress.watch(connection)
@@ -208,6 +209,7 @@ class Links:
             "name": own.name,
             **own.start.to_wire(),
             **({"region": facts.regions[self._cluster.region]} if facts.regions else {}),
+            **({"opens_regions": True} if facts.regions and fields["role"] == "peer" else {}),
             **self._format_switch.told(),
             "ops": [op.value for op in Op],
             **self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer"),

@@ -344,7 +344,7 @@ class _Page:
 
     def _has_enough(self, extent: _Extent) -> bool:
         hosts = len({peer.host for peer in self.view.holders[extent.partition]})
-        return has_seats(extent.votes, self._quorum(), hosts, self.view.replicas)
+        return has_seats(extent.votes, self._quorum(), hosts, self.handler.cluster.seats_held(self.view))
 
     def _quorum(self) -> int:
         """Return how many seats must be heard: a majority, and enough to see every acknowledged write."""

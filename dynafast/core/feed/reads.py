@@ -230,6 +230,7 @@ class _Read:
     def __init__(self, handler: FeedReads, view: View, quorum: int, done: Callable[[list[State | None]], None]) -> None:
         self._handler, self._cluster, self._done = handler, handler.cluster, done
         self._view, self._replicas = view, view.replicas
+        self._held = self._cluster.seats_held(view)
         self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
         self._epoch = self._cluster.replica.epoch  # the lowest GC epoch in which one of the records was read
         self._keys: list[_ReadKey] = []
@@ -341,10 +342,10 @@ class _Read:
         return one.state is not None
 
     def _is_majority(self, one: _ReadKey, votes: Votes) -> bool:
-        return has_seats(votes.items(), majority(self._replicas), one.hosts, self._replicas)
+        return has_seats(votes.items(), majority(self._replicas), one.hosts, self._held)
 
     def _is_heard(self, one: _ReadKey) -> bool:
-        return has_seats(one.heard.items(), self._quorum, one.hosts, self._replicas)
+        return has_seats(one.heard.items(), self._quorum, one.hosts, self._held)
 
     def _vote(self, votes: Votes, peer: Peer, seats: int) -> None:
         votes[peer.host] = votes.get(peer.host, 0) | seats & self._view.scope

@@ -16,6 +16,7 @@ from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError, PeerProtocolError
 from dynafast.limits import TIMEOUT_DEFAULT_MS
@@ -99,15 +100,9 @@ class Leave(BackgroundTask):
                     yield from self._give(cluster.peers[heir], target, of_heir)
 
     def _heir(self, target: bytes, partition: int) -> bytes | None:
-        cluster = self.cluster
-        for id in cluster.preference(partition):
-            if (
-                id not in (target, cluster.own.id)
-                and cluster.peers[id].link is not None
-                and not cluster.peers[id].suspected
-            ):
-                return id
-        return None
+        """Return the node that should keep a hint. The last node of a region must find it in another region."""
+        peers = best_first(peer for peer in self.cluster.view.orders[partition] if peer.id != target)
+        return next((peer.id for peer in peers if peer.link is not None and not peer.suspected), None)
 
     def _give(self, peer: Peer, target: bytes, keys: list[bytes]) -> Conversation:
         replica = self.cluster.replica

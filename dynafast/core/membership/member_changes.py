@@ -12,6 +12,9 @@ replicas, whatever their nodes have heard. A permit is remembered on disk. It la
 ten seconds. Cancelling a departure needs no permit, since it can only add a host. The node returns the permits of the
 cancelled departure, because a member may never have seen that departure, and would keep waiting for it.
 
+With regions, each region counts its own hosts. But a host may always leave while another region is at least as large,
+so a region can be closed. Its seats move to the largest region (`dynafast.core.cluster.regions`).
+
 A removal is acknowledged once more than half of the members that can be reached have it on disk, since the node that
 handles the request may be lost next.
 
@@ -22,6 +25,7 @@ responded to a PING. A process that was paused would otherwise find the request 
 administrator was told that the node cannot be reached.
 """
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -44,6 +48,7 @@ from dynafast.errors import (
     StoreError,
     WriteUncertainError,
 )
+from dynafast.hosts import may_lose_host
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
 from dynafast.storage.interface import Batch
@@ -217,7 +222,7 @@ class MemberChanges(BackgroundTask):
             self.runner.trace("leave.accepted")
             self.runner.after_sync(lambda: connection.reply(id, {}))
 
-        self._check_hosts(entry)
+        self._check_hosts(entry, "leave")
         self._undecided += 1
         self._departures += 1
         self._ask_all("leave", entry, permitted, reachable_suffice=False)
@@ -264,7 +269,7 @@ class MemberChanges(BackgroundTask):
         if entry.id == self.cluster.own.id:
             raise RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive")
         if not fields[1]:
-            self._check_hosts(entry)
+            self._check_hosts(entry, "remove")
         lost = self.lost_with(entry.id)
 
         def removed(error: RequestError | None) -> None:
@@ -412,25 +417,28 @@ class MemberChanges(BackgroundTask):
         heard = [peer for peer in peers if peer.link is not None and self.runner.now_ns - peer.heard_ns < HEARD_NS]
         return 2 * (len(heard) + 1) > len(peers) + 1
 
-    def _check_hosts(self, entry: Entry) -> None:
-        """Raise RefusedError if the node's region would lose a host with it, and have fewer hosts than replicas."""
-        facts = self.cluster.facts
-        stay, region = self._staying(entry), facts.region_of(entry.zone)
-        if entry.host not in stay and len(stay) < facts.local_replicas:
-            where = f" in region {facts.regions[region]}" if facts.regions else ""
-            raise RefusedError(
-                f"without {entry.name} there would be {len(stay)} hosts for {facts.local_replicas} replicas{where}:"
-                " let another node join first, or replace it",
-                {"hosts": len(stay), "replicas": facts.local_replicas},
-                code="too-few-hosts",
-            )
-
-    def _staying(self, without: Entry) -> set[str]:
-        """Return the hosts that stay in the region of a node that goes."""
-        cluster, region_of = self.cluster, self.cluster.facts.region_of
-        entries = [entry for entry in cluster.membership.members() if entry.id != cluster.own.id] + [cluster.own]
-        staying = [entry for entry in entries if entry.id != without.id and entry.status is not Status.LEAVING]
-        return {entry.host for entry in staying if region_of(entry.zone) == region_of(without.zone)}
+    def _check_hosts(self, entry: Entry, kind: str) -> None:
+        """Raise RefusedError if too few hosts would be left after a change of this *kind*: ``leave`` or ``remove``."""
+        cluster, facts = self.cluster, self.cluster.facts
+        entries = [other for other in cluster.members() if other.id != entry.id and other.status is not Status.LEAVING]
+        places = {(facts.region_of(other.zone), other.host) for other in entries}
+        region = facts.region_of(entry.zone)
+        if (region, entry.host) in places:
+            return
+        staying = Counter(number for number, _ in places)
+        may_lose = partial(may_lose_host, staying, region, facts.local_replicas)
+        if may_lose(closing=kind == "leave" and not cluster.is_mixed):
+            return
+        where = f" in region {facts.regions[region]}" if facts.regions else ""
+        remedy = "let another node join first, or replace it"
+        if may_lose(closing=kind == "leave"):
+            remedy = "to close the region, first upgrade the nodes that run release 0.4.0"
+        raise RefusedError(
+            f"without {entry.name} there would be {staying[region]} hosts for {facts.local_replicas} replicas{where}:"
+            f" {remedy}",
+            {"hosts": staying[region], "replicas": facts.local_replicas},
+            code="too-few-hosts",
+        )
 
     def _ask_all(self, kind: str, entry: Entry, done: Done, *, reachable_suffice: bool) -> None:
         """Ask all members for their permits, this node first.
@@ -533,7 +541,7 @@ class MemberChanges(BackgroundTask):
                     code="alive",
                 )
         if kind in ("leave", "remove"):
-            self._check_hosts(entry)
+            self._check_hosts(entry, kind)
         if kind in ("remove", "replace"):
             self._check_loss(entry)
         self._keep_permit((asker, subject))

@@ -271,8 +271,15 @@ class Scans(BackgroundTask):
     def _sources(self, partition: int, need: int) -> list[Peer]:
         """Return the replicas that can count for a quorum of *need*, the local ones first."""
         view, local = self.cluster.view, self.cluster.local_view
-        remote = view.holders[partition] if need > local.replicas else ()
-        return list(dict.fromkeys([*local.holders[partition], *remote]))
+        if need > local.replicas:
+            scope = view.scope
+        elif need > self.cluster.facts.local_quorum:
+            # Another region may keep one of this region's seats.
+            scope = local.scope
+        else:
+            scope = 0
+        further = [peer for peer, seats in view.seats(partition) if seats & scope]
+        return list(dict.fromkeys([*local.holders[partition], *further]))
 
     def _shortfall(self, partition: int, votes: list[tuple[int, int]], need: int) -> tuple[int, int] | None:
         """Return what `shortfall` does. As for a get, a quorum above N spans regions, and includes a local one."""

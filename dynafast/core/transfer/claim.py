@@ -20,6 +20,7 @@ from dynafast.core.background.conversation import Ask
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
+from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.reachability import may_seat
@@ -189,7 +190,7 @@ class Consents:
     Attributes:
         holders: the nodes that served the partition when the claim began.
         stated: the seats that are accounted for, as bits.
-        keepers: the nodes that keep records of the partition.
+        keepers: the nodes that keep records of the partition, in the order in which to compare with them.
         obstacle: what must happen before the seat can be taken; None: all have consented.
     """
 
@@ -227,6 +228,7 @@ def claim(cluster: ClusterState, seats: list[Seat], asked: Asked) -> Generator[A
         for consenter in asked.needed if conceded else ():
             yield Ask(cluster.peers[consenter], Op.UNCLAIM, [conceded])
     for outcome in outcomes.values():
+        outcome.keepers = [peer.id for peer in best_first(cluster.peers[id] for id in outcome.keepers)]
         if outcome.obstacle is None and outcome.stated != (1 << cluster.facts.replicas) - 1:
             outcome.obstacle = "another seat of the partition is moving between other nodes"
     return list(outcomes.values())

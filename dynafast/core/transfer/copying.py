@@ -4,6 +4,7 @@ from dynafast._ext.data.replica import MODE_NONE, MODE_PULLED
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.conversation import Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
+from dynafast.core.cluster.sources import best_first
 from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import NotReadyError, Passed, catch_up, pull
 from dynafast.core.transfer.needs import Needs
@@ -83,15 +84,13 @@ class Copying:
     def _source(self, partition: int) -> bytes | None:
         """Return the node to compare with, or None.
 
-        The first choice is the node that can give a seat, then any that serves the partition or has given a seat away.
-        Nodes of this region go before remote ones.
+        The node that can give a seat goes before others that serve the partition or have given a seat away.
         """
         cluster, giver = self._cluster, self._needs.giver(partition)
         order = ([] if giver is None else [giver]) + cluster.seats.holders(partition)
         order += [owner.node for _, owner in sorted(cluster.seats.moving.get(partition, {}).items())]
-        usable = [id for id in order if id != cluster.own.id and cluster.peers[id].link is not None]
-        usable.sort(key=lambda id: cluster.peers[id].remote)
-        return next((id for id in usable if not cluster.peers[id].suspected), usable[0] if usable else None)
+        peers = best_first(cluster.peers[id] for id in order if id != cluster.own.id)
+        return next((peer.id for peer in peers if peer.link is not None), None)
 
     def _compare_roots(self, source: bytes, transfers: list[Transfer]) -> Conversation:
         response = yield Ask(self._cluster.peers[source], Op.ROOTS, [[transfer.partition for transfer in transfers]])
@@ -127,12 +126,12 @@ class Copying:
                 scheduler.run(pool, [transfer], while_space_lasts(self._cluster, transfer, fetching))
 
     def _least_used(self, transfer: Transfer) -> bytes | None:
-        """Return the node to stream from: of those that serve the partition, the one that the fewest transfers use."""
+        """Return the node to stream from. The transfers in progress count as the load of their sources."""
         others = self._scheduler.transfers.values()
         used = [other.source for other in others if other.busy and other.step in (Step.STREAM, Step.PULL)]
-        peers = [self._cluster.peers[id] for id in self._cluster.seats.holders(transfer.partition)]
-        usable = [peer.id for peer in peers if peer.link is not None and not peer.suspected]
-        return min(usable, key=used.count, default=transfer.source)
+        holders = [self._cluster.peers[id] for id in self._cluster.seats.holders(transfer.partition)]
+        peers = best_first(holders, load=lambda peer: used.count(peer.id))
+        return next((peer.id for peer in peers if peer.link is not None and not peer.suspected), transfer.source)
 
     def _fetch(self, peer: Peer, transfer: Transfer, step: Step) -> Conversation:
         try:

@@ -5,15 +5,19 @@ from typing import Any
 from dynafast.client.calls import misses
 from dynafast.client.counters import folding
 from dynafast.core import node
+from dynafast.core.cluster import regions
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.seats import SeatGroup
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.links import Links
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.region_lag import RegionLag
-from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead
+from dynafast.core.membership import leave, member_changes
+from dynafast.core.transfer import copying
+from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
 
 ALONE = "replica-that-reaches-only-the-other-region"
+LOWERS = ("join-keeps-tolerance",)
 LAG = expecting("the lag covers")
 
 
@@ -33,6 +37,26 @@ def _with_keepers(cluster: ClusterState, holders: list[tuple[Any, int]]) -> list
 
 def _of_local_members(vacancies: Function, cluster: ClusterState, partition: int) -> list[tuple[Any, int]]:
     return [row for row in vacancies(cluster, partition) if not cluster.peers[row[0].id].remote]
+
+
+def _all_or_none(facts: ClusterFacts, local: list[bytes], _targets: object) -> int:
+    return facts.local_replicas if local else 0
+
+
+def _first_of_the_largest(targets: list[list[bytes]], *_owners: object) -> list[bytes]:
+    return max(targets, key=len)
+
+
+def _never_closing(may_lose_host: Function, *given: object, **_named: object) -> Any:
+    return may_lose_host(*given, closing=False)
+
+
+def _by_load_alone(peers: Any, load: Function = lambda _peer: 0) -> list[Any]:
+    return sorted(peers, key=load)
+
+
+def _only_local(peers: Any) -> list[Any]:
+    return [peer for peer in peers if not peer.remote]
 
 
 def _always_east(hello: Function, *given: object) -> dict[str, object]:
@@ -58,6 +82,22 @@ BUGS = {
     ),
     "no-fallback-for-a-remote-giver": Bug(
         "keeper-dies-while-it-gives-a-seat", expecting("GET"), around(ClusterState, "vacancies", _of_local_members)
+    ),
+    "first-host-takes-all-seats": Bug("first-host-of-a-region", LOWERS, instead(regions, "held_count", _all_or_none)),
+    "first-region-keeps-the-seats": Bug(
+        "regions-open-in-reverse", LOWERS, instead(regions, "choose_keepers", _first_of_the_largest)
+    ),
+    "region-cannot-close": Bug(
+        "region-is-closed", expecting("may leave the west"), around(member_changes, "may_lose_host", _never_closing)
+    ),
+    "hints-stay-in-their-region": Bug(
+        "last-host-of-a-region-leaves-with-hints", expecting("has left"), instead(leave, "best_first", _only_local)
+    ),
+    "earlier-rules-are-ignored": Bug(
+        "region-with-one-host-is-upgraded", expecting("has 3 seats"), instead(ClusterState, "hear_rules", nothing)
+    ),
+    "stream-from-any-region": Bug(
+        "new-host-streams-from-its-region", expecting("streams stay"), instead(copying, "best_first", _by_load_alone)
     ),
     "delete-ignores-regions": Bug(
         "logout-overtakes-a-remote-login", expecting("stays deleted"), instead(misses, "MAY_BE_ELSEWHERE", 0)

@@ -160,10 +160,12 @@ def _local_holders(process: Process, partition: int) -> list[bytes]:
 
 
 def _is_being_filled(process: Process, partition: int) -> bool:
-    """Whether a node's region lacks some of its seats, because it was empty or lost."""
+    """Whether a node's region lacks seats that it needs, because it was empty or lost, or is closing."""
     cluster = process.node.cluster
-    owners = cluster.seat_groups(partition)[cluster.region].owners
-    is_kept = any(cluster.peers[id].remote for id in owners)
+    seats = cluster.facts.seats_in(cluster.region)
+    owners = [cluster.peers[owner.node] for seat, owner in cluster.seats.owners[partition].items() if seat in seats]
+    held = sum(not peer.remote for peer in owners)
+    is_kept = held < len(owners) and held < cluster.facts.seats_to_serve
     return bool(cluster.facts.regions) and (is_kept or not owners)
 
 

@@ -102,6 +102,9 @@ def join(sim: SimulatedCluster, rng: Random) -> str:
 def leave(sim: SimulatedCluster, rng: Random) -> str:
     """Let a node leave. Perhaps other disks lack the space for a while, and perhaps the operator cancels it."""
     host, at = a_host(sim, rng), a_host(sim, rng)
+    # Only `close_region` takes the last machine of a region, since it also brings the region's clients new ones.
+    staying = [other for other in sim.hosts if other.region == host.region and other.counts and not other.may_leave]
+    assume(not sim.facts.regions or any(other is not host for other in staying))
     assume(sim.begin_change(host))
     could_leave, host.may_leave = host.may_leave, True
     course = sim.world.random(f"leave/{host.name}/{sim.world.now}")

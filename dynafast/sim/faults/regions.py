@@ -1,13 +1,14 @@
-"""The faults of a cluster with regions: one region is cut off, restarts, or is lost and rebuilt as the manual says."""
+"""The faults of a cluster with regions: one region is cut off or restarts, or it is lost or closed, and rebuilt."""
 
+from collections.abc import Iterator
 from functools import partial
 from random import Random
 from typing import Any
 
-from dynafast.protocol import Op
+from dynafast.protocol import Op, Status
 from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.failures import a_host, a_while, block
-from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, told
+from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, may_be_done, told
 from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
@@ -15,6 +16,7 @@ from dynafast.sim.machines.world import MS, SECOND
 
 DRAIN_NS = 200 * MS  # between two looks whether the writes of a region have left it
 DRAIN_LOOKS = 15
+STEP_NS = 100 * MS  # between two looks of an operator who closes or opens a region
 ONE_WAY = 0.25  # share of the cuts
 RESTARTS_APART = 0.7  # share of the restarts that find the other regions out of reach
 DOWN_NS = 20 * SECOND  # how long a restarting region may be down, which is longer than other faults last
@@ -48,7 +50,7 @@ def lose_region(sim: SimulatedCluster, rng: Random) -> str:
     """
     inside, _ = _a_region(sim, rng)
     assume(not sim.changing and not sim.faults["lose_region"] and all(host.awake for host in sim.hosts))
-    assume(sim.begin_change(*inside))
+    assume(not sim.procedures and sim.begin_change(*inside))
     for host in inside:
         sim.network.block("clients", host.name)
     _destroy(sim, rng, inside, DRAIN_LOOKS)
@@ -116,3 +118,60 @@ def restart_region(sim: SimulatedCluster, rng: Random) -> str:
         pairs = [(one.name, other.name) for one in inside for other in outside]
         block(sim, rng, pairs + [pair[::-1] for pair in pairs], more_ns=down_ns + APART_NS)
     return f"{inside[0].zone} after {down_ns // MS} ms{', cut off' * is_apart}"
+
+
+@fault("regions", Frequency.ONLY_NAMED)
+def close_region(sim: SimulatedCluster, rng: Random) -> str:
+    """Close a region and open it again as the manual says, one machine at a time, while other faults strike."""
+    inside, _ = _a_region(sim, rng)
+    assume(not sim.procedures and not sim.changing and not sim.faults["lose_region"])
+    sim.procedures.append(procedure := _close_and_open(sim, rng, inside))
+    _advance(sim, procedure)
+    return str(inside[0].zone)
+
+
+def _advance(sim: SimulatedCluster, procedure: Iterator[int]) -> None:
+    """Take the next step of a procedure, which yields for how many nanoseconds to pause."""
+    pause_ns = next(procedure, None)
+    if pause_ns is None:
+        sim.procedures.remove(procedure)
+    else:
+        sim.world.after(pause_ns if sim.faulty else STEP_NS, _advance, sim, procedure)
+
+
+def _close_and_open(sim: SimulatedCluster, rng: Random, hosts: list[Host]) -> Iterator[int]:
+    """Let *hosts* leave, until the faults end. Then let new machines join at their addresses, which clients know."""
+    for host in hosts:
+        if sim.faulty:
+            yield from _let_leave(sim, rng, host)
+    for former in [host for host in hosts if host.ended == "left"]:
+        yield a_while(rng) // 8
+        while former.up:
+            yield STEP_NS
+        heir = sim.make_host(zone=former.zone)
+        heir.swap_addresses(former)
+        enter(sim, heir, None, change=heir)
+        while not heir.id or (heir.up and heir.node.cluster.own.status is Status.JOINING and sim.faulty):
+            yield STEP_NS
+
+
+def _let_leave(sim: SimulatedCluster, rng: Random, host: Host) -> Iterator[int]:
+    """Ask until a machine has gone, or the cluster has too few hosts for that."""
+    while host in sim.hosts:
+        is_leaving = host.up and host.node.cluster.own.status in (Status.LEAVING, Status.LEFT)
+        if is_leaving or not sim.running or not sim.begin_change(host):
+            yield STEP_NS
+            continue
+        could_leave = host.may_leave
+        host.may_leave = True
+        responses: list[list[Any] | None] = []
+        OperatorRequest(sim, rng.choice(sim.running), Op.LEAVE, [host.name], responses.append)
+        while not responses:
+            yield STEP_NS
+        outcome = told(responses[0])
+        sim.world.trace(f"leave {host.name} {outcome}")
+        sim.end_change(host)
+        host.may_leave = could_leave or may_be_done(outcome)
+        if outcome == "too-few-hosts":
+            return
+        yield STEP_NS

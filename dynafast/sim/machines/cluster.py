@@ -1,7 +1,7 @@
 """A simulated cluster: its machines, what its users have done, and the faults in progress. `run` adds the phases."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from math import lcm
 
@@ -86,6 +86,7 @@ class SimulatedCluster:
         self.restores: list[Restore] = []  # the old copies of data directories that have gone undetected
         self.slowed_ns = -1  # requests sent up to this time may be answered late, since a machine was slow
         self.changing: list[Host] = []  # machines whose membership an operator is changing
+        self.procedures: list[Iterator[int]] = []  # series of such changes that an operator has yet to finish
         self.corrupt_keys: set[bytes] = set()  # keys of records that were corrupted on some disk
         self.faulty = False  # whether faults may strike
         self.format = options.format  # the one that clients may rely on

@@ -3,15 +3,18 @@
 from functools import partial
 from typing import Any
 
+from dynafast._ext.codec import FrameReader
 from dynafast._ext.keys import item_key
+from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call
 from dynafast.client.counters.layout import Series
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op
 from dynafast.sim.checks.counters import CounterHistory
+from dynafast.sim.checks.tolerance import ToleranceWatch
 from dynafast.sim.faults.operators import enter, told
-from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.network import Network
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, expect_outcome, shaped
@@ -202,6 +205,129 @@ def region_is_filled_later(cluster: ScenarioCluster) -> None:
         cluster.expect(not any(seats & ~own.local_view.scope for seats in own.view.own), "each seat is in its region")
     cluster.cut_off(east)
     cluster.expect(all(cluster.get(first, key).values for key in keys), "the west has all keys")
+
+
+def _expect_atomic_keys_without(cluster: ScenarioCluster, host: Host) -> None:
+    cluster.take_down(host)
+    for partition in range(cluster.sim.options.partitions):
+        outcome = told(cluster.change(cluster.besides(host)[0], cluster.key_in(partition), "add", 1))
+        cluster.expect(outcome == "ok", f"atomic keys work without {host.name}")
+    cluster.start(host)
+    cluster.rest()
+
+
+@shaped(nodes=1, regions=2, distance_ms=DISTANCE_MS)
+def first_host_of_a_region(cluster: ScenarioCluster) -> None:
+    """It takes two of the west's three seats. So it serves by itself, and atomic keys survive any one host."""
+    east = [cluster.hosts[0], *_join(cluster, "east", 2)]
+    cluster.rest()
+    cluster.put(east[0], KEY, b"ada")
+    ToleranceWatch(cluster.sim).watch()
+    [first] = _join(cluster, "west", 1)
+    cluster.rest()
+    for host in (first, east[0]):
+        _expect_atomic_keys_without(cluster, host)
+    cluster.put(first, b"thrice", b"bob", w=3, dw=3)
+    cluster.expect(cluster.get(first, b"thrice", r=3).values == (b"bob",), "a quorum of three includes the kept seat")
+    cluster.ok(first, Op.SCAN, {"r": 3})
+    cluster.ok(first, Op.RANGE, KEY, {"r": 3})
+    cluster.cut_off([first])
+    _expect_local_calls(cluster, WEST)
+    page: dict[str, Any] = {"states": [], "cursor": None}
+    while not page["states"]:
+        page = cluster.ok(first, Op.LOCAL_PAGE, KEY, page["cursor"], None, False, None)
+        cluster.expect(page["states"] or page["cursor"], "the west can back up its keys")
+
+
+@shaped(nodes=1, regions=3, distance_ms=DISTANCE_MS)
+def regions_open_in_reverse(cluster: ScenarioCluster) -> None:
+    """The west keeps the south's seats while the east is filled. They stay there while its last host streams."""
+    founder = cluster.hosts[0]
+    west = _join(cluster, "west", 3)
+    cluster.rest()
+    cluster.leave(founder, at=west[0])
+    cluster.until(lambda: founder not in cluster.hosts, "the east is closed")
+    cluster.fill(20)
+    cluster.rest()
+    ToleranceWatch(cluster.sim).watch()
+    for _ in range(3):
+        host = cluster.sim.make_host(zone="east")
+        host.disk.capacity = 0  # its streams pause
+        enter(cluster.sim, host, None, change=host)
+        cluster.wait(4)
+        host.disk.capacity = None
+        cluster.rest()
+
+
+@shaped(nodes=6, regions=2, distance_ms=DISTANCE_MS)
+def region_is_closed(cluster: ScenarioCluster) -> None:
+    """The west's hosts leave one at a time, each with writes that the east lacks. The east must keep three hosts."""
+    east, west = _in(cluster, EAST), _in(cluster, WEST)
+    keys = []
+    for host in west:
+        cluster.fill_disks(*east)
+        cluster.put(host, key := b"from " + host.name.encode(), b"ada")
+        keys.append(key)
+        cluster.wait(1)
+        cluster.fill_disks()
+        host.may_leave = True
+        cluster.expect(told(cluster.ask(host, Op.LEAVE, host.name)) == "ok", f"{host.name} may leave the west")
+        cluster.until(lambda host=host: host not in cluster.hosts, "it has left")
+        cluster.wait(1)
+        refusal = told(cluster.ask(east[0], Op.LEAVE, east[0].name))
+        cluster.expect(refusal == "too-few-hosts", "the only region with three hosts keeps them")
+    cluster.expect(all(cluster.get(east[0], key).values for key in keys), "the east has all writes of the west")
+    _expect_atomic_keys_without(cluster, east[0])
+
+
+@shaped(nodes=3, regions=3, replicas=1, r=1, w=1, distance_ms=DISTANCE_MS)
+def last_host_of_a_region_leaves_with_hints(cluster: ScenarioCluster) -> None:
+    """Its hint is for a node that is down, and no other node of its region can keep it."""
+    [east], [west], [south] = (_in(cluster, region) for region in (EAST, WEST, SOUTH))
+    cluster.take_down(south)
+    cluster.put(west, KEY, b"ada")
+    cluster.leave(west, at=east)
+    cluster.until(lambda: west not in cluster.hosts, "the last host of the west has left", 30 * SECOND)
+    expect_outcome(cluster, b"ada")
+
+
+@shaped(nodes=1, regions=2, distance_ms=DISTANCE_MS)
+def region_with_one_host_is_upgraded(cluster: ScenarioCluster) -> None:
+    """While a member runs release 0.4.0, the west's only host has all its seats, and no node waits for one of them."""
+    east = [cluster.hosts[0], *_join(cluster, "east", 2)]
+    cluster.rest()
+    [first] = _join(cluster, "west", 1)
+    cluster.rest()
+    for are_earlier, count in ((True, 3), (False, 2)):
+        for host in cluster.hosts:
+            host.node.cluster.hear_rules(east[0].id, are_earlier=are_earlier)
+        cluster.wait(10)
+        counts = {seats.bit_count() for seats in first.node.cluster.view.own}
+        cluster.expect(counts == {count}, f"the west's host has {count} seats of each partition, not {counts}")
+
+
+@shaped(nodes=4, regions=2, replicas=2, distance_ms=DISTANCE_MS)
+def new_host_streams_from_its_region(cluster: ScenarioCluster) -> None:
+    """A host joins the east, and another replaces one there. The west sends them no records."""
+    cluster.fill(60)
+    cluster.rest()
+    west = {host.name for host in _in(cluster, WEST)}
+    asked: set[str] = set()
+
+    def watch(end: End, data: bytes) -> None:
+        if isinstance(end.owner, Process) and any(message[0] == Op.STREAM for message in FrameReader().feed(data)):
+            asked.add(end.far.owner.place)
+
+    cluster.sim.network.watch_sent = watch
+    [joined] = _join(cluster, "east", 1)
+    cluster.rest()
+    cluster.bury(joined)
+    heir = cluster.sim.make_host(zone="east")
+    enter(cluster.sim, heir, joined.name, change=heir)
+    cluster.until(lambda: heir in cluster.hosts, "the replacement is let in")
+    cluster.rest()
+    cluster.sim.network.watch_sent = None
+    cluster.expect(asked and asked.isdisjoint(west), f"streams stay in the east, but they came from {sorted(asked)}")
 
 
 @shaped(nodes=1, regions=2, replicas=2, distance_ms=DISTANCE_MS)
