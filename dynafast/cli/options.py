@@ -15,6 +15,7 @@ from dynafast.cli.addresses import CHOSEN, LAST, at_option, check_nodes
 from dynafast.cli.addresses import Function as Function
 from dynafast.cli.durations import Duration
 from dynafast.cli.output import JSON
+from dynafast.cli.region_notice import telling_of_regions
 from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
 from dynafast.limits import SEATS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
@@ -125,7 +126,8 @@ def open_client(at: tuple[str, ...], timeout: float) -> Iterator[Client]:
     nodes = cluster_nodes("--at", at, timeout, ca, token)
     with Client(nodes, timeout=timeout, ca=ca, token=token) as client:
         try:
-            yield client
+            with telling_of_regions(client, click.get_current_context().find_root().invoked_subcommand):
+                yield client
         except NotReachedError as error:
             tried = f" of {', '.join(nodes)}" if len(nodes) > 1 else ""
             raise NotReachedError(

@@ -12,6 +12,7 @@ from dynafast.cli.addresses import nodes_option
 from dynafast.cli.http import needing
 from dynafast.cli.options import cluster_nodes, node_options, open_client, rate_option, renewable_token, secrets
 from dynafast.cli.output import LINE_S, count_text, note, print_text, reporting, warn
+from dynafast.cli.region_notice import telling_of_regions
 from dynafast.client.calls import Call
 from dynafast.client.secure import SCHEME, Token
 from dynafast.copies import promotion
@@ -68,6 +69,8 @@ def mirror(
     with (
         _client("--at", at, timeout, ca, token) as source,
         _client("--to", to, timeout, to_ca, renewable_token(to_token)) as target,
+        telling_of_regions(source, "mirror"),
+        telling_of_regions(target, "mirror"),
         reporting() as progress,
     ):
         job = Mirror(notify=_say, checkpointed=show, progress=progress, timeout_s=timeout, rate=rate, once=once)

@@ -111,7 +111,8 @@ class Benchmark:
         deadline = time.monotonic() + DISKS_WAIT_S
         while space.unknown_disks(status := self._client.status()) and time.monotonic() < deadline:
             time.sleep(0.1)
-        replicas = status["cluster"]["replicas"]
+        # A quorum above N counts the replicas of all regions.
+        replicas = status["cluster"]["replicas"] * max(1, len(status.get("regions", ())))
         for name, quorum in self._settings.quorums.items():
             if quorum > replicas:
                 raise ConfigError(f"--{name} {quorum} is more than the cluster's {count_text(replicas, 'replica')}")

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 
 from dynafast.address import host_of, is_loopback
-from dynafast.hosts import Member, by_host, worker_index
+from dynafast.hosts import Member, by_host, silent_regions, worker_index
 from dynafast.protocol import Status
 
 
@@ -24,8 +24,8 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
     That command runs as printed once its ``<PLACEHOLDERS>`` are filled in. *access* is that field of STATUS.
     """
     is_one_host = len({member["host"] for member in members if not member["alive"]}) == 1
-    silent = {member.get("region") for member in members} - {one.get("region") for one in members if one["alive"]}
-    for region in sorted(filter(None, silent)):
+    silent = silent_regions(members)
+    for region in silent:
         yield (
             f"region {region} is not responding. It may only be cut off, and still take writes. Once it is certainly "
             "lost, remove each of its hosts: dynafast remove <HOST> --accept-loss"

@@ -185,7 +185,8 @@ class Consumer:
         if isinstance(self._requests.failure, AccessDeniedError):  # the token has expired, or was revoked
             return self._requests.failure
         cause = self._requests.failure or "too few members respond"
-        message = f"the change feed has not advanced for {self._deadline.timeout_s:g} s: {cause}"
+        subject = "the change feed" if self._with_logs else "the read of all keys"
+        message = f"{subject} has not advanced for {self._deadline.timeout_s:g} s: {cause}"
         details: dict[str, Any] = {}
         unread = self._place.unread_hosts(self._caught_up_turn)
         if self._phase is not Phase.SCANNING and len(unread) >= self._place.w:
