@@ -59,7 +59,8 @@ class Authority:
             key = serialization.load_pem_private_key((folder / SECRET).read_bytes(), password=None)
             self._bundle = read_bundle(folder / AUTHORITY)
         except (OSError, ValueError) as error:
-            raise ConfigError(f"{folder} holds no CA: create one with dynafast certs create {folder}") from error
+            remedy = f"name your CA's directory with --from DIR. If you have none, run dynafast certs create {folder}"
+            raise ConfigError(f"{folder} holds no CA: {remedy}") from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ConfigError(f"{folder / SECRET} is not a key from dynafast certs")
         own = [ca for ca in self._bundle if ca.public_key() == key.public_key()]
