@@ -36,7 +36,7 @@ def _photograph(cluster: Cluster, address: str, chromium: str) -> None:
         page.wait_for_timeout(WATCH_MS)
         cluster.nodes[3].kill()
         page.wait_for_timeout(WATCH_MS)
-        page.screenshot(path=PICTURE)
+        page.screenshot(path=PICTURE, full_page=True)
         browser.close()
 
 

@@ -51,6 +51,8 @@ def test_the_readme_works_from_python_and_redis_cli(tmp_path: Path) -> None:
     with Typist(tmp_path, {}) as reader:
         said = reader.follow("README.md", {"make ": SKIP, **INSTALLED})
     assert {command.split()[0] for command in said} == {"dynafast", "redis-cli", "kill"}
+    (listing,) = [output for command, output in said.items() if command.startswith("dynafast scan --all")]
+    assert [name for name in ("greeting", "cart/ada", "session:7") if name not in listing] == []
     (data,) = re.findall(r"^data +(\S+)", said["dynafast dev &"], re.M)
     assert not Path(data).exists()
 
