@@ -24,11 +24,11 @@ def print_result(fields: dict[str, object], text: str, *, as_json: bool) -> None
     print_json(fields) if as_json else click.echo(without_passwords(text))
 
 
-def table_text(table: TableOutcome) -> str:
+def table_text(table: TableOutcome, verb: str = "written") -> str:
     """Return the line that says what became of a table."""
     if table.change == "deleted":
         return f"table {table.name}: deleted"
-    parts = [table.change, f"{count_text(table.counts['written'], 'item')} written"]
+    parts = [table.change, f"{count_text(table.counts['written'], 'item')} {verb}"]
     parts += [f"{table.counts[outcome]:,} {remark}" for outcome, remark in _REMARKS.items() if table.counts[outcome]]
     return f"table {table.name}: {', '.join(filter(None, parts))}"
 
@@ -51,14 +51,30 @@ def print_import(report: ImportReport, *, as_json: bool, only_tables: bool) -> N
     """Print the outcome of an import. Raises its first error."""
     counts = _counts(sum((table.counts for table in report.tables), report.counts))
     failures = [report.failure, *(table.failure for table in report.tables)]
+    skipped = report.counts["skipped"]
     if as_json:
-        tables = {"tables": table_fields(report.tables)} if report.tables else {}
-        print_json({**counts, **tables, "error": next((str(one) for one in failures if one is not None), None)})
+        fields: dict[str, object] = {**counts}
+        if skipped:
+            fields["skipped"] = skipped
+        if report.is_dry_run:
+            fields["dry_run"] = True
+        if report.tables:
+            fields["tables"] = table_fields(report.tables)
+        print_json({**fields, "error": next((str(one) for one in failures if one is not None), None)})
     else:
-        lines = list(map(table_text, report.tables))
-        for line in lines if only_tables and lines else [_keys_text(counts, protected=report.protected), *lines]:
+        verb = _verb(report)
+        lines = [table_text(table, verb) for table in report.tables]
+        keys = _keys_text(counts, verb, skipped, protected=report.protected)
+        for line in lines if only_tables and lines else [keys, *lines]:
             print_text(line)
     raise_first(failures)
+
+
+def _verb(report: ImportReport) -> str:
+    """A dry run does not look up which keys and items the cluster would keep."""
+    if not report.is_dry_run:
+        return "written"
+    return "at most would be written" if report.protected or report.tables else "would be written"
 
 
 def _counts(counts: Counter[str]) -> dict[str, int]:
@@ -66,8 +82,10 @@ def _counts(counts: Counter[str]) -> dict[str, int]:
     return {"written": counts["written"], "left": left, "deleted": deleted, "failed": counts["failed"]}
 
 
-def _keys_text(counts: dict[str, int], *, protected: bool) -> str:
-    text = f"{count_text(counts['written'], 'key')} written"
+def _keys_text(counts: dict[str, int], verb: str, skipped: int, *, protected: bool) -> str:
+    text = f"{count_text(counts['written'], 'key')} {verb}"
+    if skipped:
+        text += f", {skipped:,} skipped: they lack the prefix"
     if counts["left"]:
         text += f", {counts['left']:,} left alone: they have expired"
         text += ", exist in the cluster, or were deleted there" if protected else ""

@@ -10,6 +10,7 @@ from typing import BinaryIO
 import click
 
 from dynafast import BadRequestError, Client
+from dynafast.cli.durations import Duration
 from dynafast.cli.http import needing
 from dynafast.cli.import_report import print_import
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
@@ -25,6 +26,7 @@ from dynafast.copies.importing import Import
 from dynafast.copies.pipeline import OnProgress
 from dynafast.copies.results import ImportReport
 from dynafast.dynamodb import layout
+from dynafast.limits import TTL_MAX_MS
 
 REDIS_PARAMETERS = {"file", "dry_run", "rate", "as_new", "as_json", "at", "timeout"}
 _HOST_AND_PORT = re.compile(r"([\w.-]+|\[[0-9a-fA-F:]+\]):\d+(/\d+)?")
@@ -90,7 +92,18 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
     type=click.Path(dir_okay=False, path_type=Path),
     help="With --table: create it from this output of aws dynamodb describe-table.",
 )
-@click.option("--dry-run", is_flag=True, help="With a Redis URL: list what cannot move, and write nothing.")
+@click.option(
+    "--prefix",
+    metavar="P",
+    default="",
+    help="With --key: put P before each key. For an export: only the keys and tables that begin with P.",
+)
+@click.option(
+    "--ttl",
+    type=Duration(limits=click.FloatRange(0, TTL_MAX_MS // 1000, min_open=True)),
+    help="Let values expire after this time, such as 30m, unless the file gives them an expiry.",
+)
+@click.option("--dry-run", is_flag=True, help="Check and count everything, but write nothing.")
 @rate_option
 @json_option
 @node_options()
@@ -106,6 +119,8 @@ def import_(
     table_name: str | None,
     new_name: str | None,
     description: Path | None,
+    prefix: str,
+    ttl: float | None,
     dry_run: bool,
     rate: int | None,
     as_json: bool,
@@ -141,8 +156,8 @@ def import_(
         raise click.UsageError(f"there is no file {file!r}. A URL must look like redis://[[USER]:PASSWORD@]HOST[:PORT]")
     if _HOST_AND_PORT.fullmatch(file) and not os.path.lexists(file):
         raise click.UsageError(f"there is no file {file!r}. For a Redis server, write redis://{file}")
-    if dry_run:
-        raise click.UsageError("--dry-run is for a Redis URL, such as redis://HOST:PORT")
+    if table_name is not None and (prefix or ttl is not None):
+        raise click.UsageError("--table takes keys and expiry from the table: leave out --prefix and --ttl")
     if item_field is not None and field is None:
         raise click.UsageError("--item names the items under a key: add --key FIELD")
     if new_name is not None and table_name is None:
@@ -165,12 +180,12 @@ def import_(
             if table_name is not None and (source is None or not typed.is_export(source)):
                 delimiters = delimiter or (DELIMITERS if kind in ("csv", "tsv") else None)
                 files = TableFiles(path, new_name or table_name, description, encoding, as_new, table_name, delimiters)
-                report = _load_table_files(client, files, rate, progress)
+                report = _load_table_files(client, files, rate, progress, dry_run=dry_run)
             elif description is not None:
                 raise click.UsageError("a dynafast export describes its own tables: leave out --description")
             else:
                 assert source is not None
-                task = Import(source, as_new, timeout, rate, progress, warn)
+                task = Import(source, as_new, timeout, rate, progress, warn, os.fsencode(prefix), ttl, dry_run)
                 if table_name is not None:
                     report = run(task.load_tables(table_name, new_name), target=client)
                 else:
@@ -190,13 +205,17 @@ def _source(opened: BinaryIO, file: Path, encoding: str | None) -> SourceFile:
     return SourceFile(opened, file, encoding)
 
 
-def _load_table_files(client: Client, files: TableFiles, rate: int | None, progress: OnProgress) -> ImportReport:
+def _load_table_files(
+    client: Client, files: TableFiles, rate: int | None, progress: OnProgress, *, dry_run: bool
+) -> ImportReport:
     from dynafast.copies.table_imports import load_files  # here: it needs an extra
 
     try:
-        return ImportReport(tables=run(load_files(files, rate, progress, warn), target=client))
+        return ImportReport(
+            tables=run(load_files(files, rate, progress, warn, dry_run=dry_run), target=client), is_dry_run=dry_run
+        )
     except BadRequestError as error:
-        return ImportReport(failure=error)
+        return ImportReport(failure=error, is_dry_run=dry_run)
 
 
 def _refuse_file_options() -> None:

@@ -6,8 +6,10 @@ May not: touch a socket, a clock or a random source; wait.
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import groupby
+from math import ceil
 from typing import Any
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import item_start
 from dynafast.client.calls import Call
 from dynafast.copies.archive import ArchiveReader
@@ -16,11 +18,11 @@ from dynafast.copies.formats import lines, typed
 from dynafast.copies.formats.rows import ITEMS_FORMAT, TextRow, Warnings, check
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Table
-from dynafast.copies.jobs import Job, of_target
+from dynafast.copies.jobs import Job, of_target, target_core
 from dynafast.copies.pipeline import Meter, OnProgress, Pages, Progress, copy, paged
 from dynafast.copies.results import ImportReport
 from dynafast.copies.sink import WRITERS_COUNT, ClusterSink
-from dynafast.copies.states import State, table_row
+from dynafast.copies.states import State, stored_prefixes, table_of, table_row
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.errors import BadRequestError, DynafastError, ExportFileError
@@ -34,6 +36,9 @@ class Import:
     Attributes:
         as_new: replace what the cluster has, also in the cluster that an export comes from.
         rate: keys per second at most.
+        prefix: is put before the keys of a user's own rows. Of an export, only the keys and tables with it are taken.
+        ttl_s: after which the values expire that have no expiry of their own. It does not apply to tables.
+        dry_run: read and count everything, but write nothing.
         report: what has become of the keys and tables so far.
     """
 
@@ -43,24 +48,32 @@ class Import:
     rate: float | None
     progress: OnProgress
     warn: Callable[[str], object]
+    prefix: bytes = b""
+    ttl_s: float | None = None
+    dry_run: bool = False
     report: ImportReport = field(default_factory=ImportReport)
     _cluster: str = ""  # the target's id
     _has_tables: bool = False
     _own: bool = False  # whether the file's tables come from the target
     _has_gaps: bool = False
 
+    def __post_init__(self) -> None:
+        self.report.is_dry_run = self.dry_run
+
     def load_text(self, table: Table | None, key_field: str | None, item_field: str | None) -> Job[ImportReport]:
         """Check all of a CSV *table*, or else of a JSON file, and then import it."""
         has_items = (yield from self._status()).get("format", 0) >= ITEMS_FORMAT
 
-        def read(warnings: Warnings) -> Iterator[TextRow]:
-            for row in self._read_lines(key_field) if table is None else table.rows(warnings):
+        def read(warnings: Warnings, unused: lines.UnusedFields | None = None) -> Iterator[TextRow]:
+            for row in self._read_lines(key_field, unused) if table is None else table.rows(warnings):
                 if row.own and key_field is not None and not self.as_new:
                     raise BadRequestError(
                         f"line {row.line}: this is an export of this cluster, and --key would overwrite values with"
                         " whole lines. Leave out --key, or confirm with --as-new"
                     )
-                stored = row if item_field is None else lines.as_item(row, item_field)
+                stored = row if key_field is None else row._replace(key=self.prefix + row.key)
+                if item_field is not None:
+                    stored = lines.as_item(stored, item_field)
                 if not has_items and item_start(stored.key):
                     raise BadRequestError(f"line {row.line}: items need the new data format: run dynafast upgrade")
                 yield stored
@@ -70,7 +83,7 @@ class Import:
 
         warnings = Warnings()
         try:
-            count = check(read(warnings), warnings, checked)
+            count = check(read(warnings, lines.UnusedFields(warnings)), warnings, checked)
         except BadRequestError as error:
             hint = "this is DynamoDB JSON: import it into a table with --table NAME"
             is_typed = table is None and typed.is_from_dynamodb(self.source) and not typed.is_export(self.source)
@@ -83,7 +96,7 @@ class Import:
         meter = self._meter("import")
         for is_own, rows in groupby(read(Warnings()), lambda row: row.own and not self.as_new):
             yield from self._load((row.state() for row in rows), meter, replace=not is_own, is_own=is_own)
-        return (yield from self.load_tables(None, None)) if self._has_tables else self.report
+        return (yield from self._finish())
 
     def load_export(self) -> Job[ImportReport]:
         """Import an export in the binary format."""
@@ -101,24 +114,42 @@ class Import:
         if reader.has_gaps:
             self.warn("this export lacks keys that were unreadable: it was written with --skip-unreadable")
         self._check_whole(reader)
-        return (yield from self.load_tables(None, None)) if self._has_tables else self.report
+        return (yield from self._finish())
 
     def load_tables(self, table: str | None, new_name: str | None) -> Job[ImportReport]:
         """Restore one table of an export, perhaps under a new name; None: all its tables."""
-        from dynafast.copies.table_imports import Choice, check_format, load_exported  # here: it needs an extra
+        from dynafast.copies.table_imports import (  # here: it needs an extra
+            Choice,
+            check_format,
+            count_exported,
+            load_exported,
+        )
         from dynafast.dynamodb.saved import SavedTables
 
         yield from self._status()
         yield from check_format()
-        saved = SavedTables(self._table_rows)
+        saved = SavedTables(lambda: (row for row in self._table_rows() if self._is_chosen(row[0])))
         if table is not None and table not in saved.tables and self.report.failure is not None:
             return self.report
         choice = Choice(table, new_name, self.as_new, self._own, overwrite=not self.source.is_export)
-        self.report.tables += yield from load_exported(saved, choice, self._meter("import tables"), self.warn)
+        if self.dry_run:
+            self.report.tables += count_exported(saved, choice)
+        else:
+            self.report.tables += yield from load_exported(saved, choice, self._meter("import tables"), self.warn)
         self.report.protected |= table is None and not self.as_new and (choice.own or not choice.overwrite)
         if self._has_gaps and self.report.tables:
             text = "tables may be incomplete, because the export was written with --skip-unreadable and lacks keys"
             self.report.fail(ExportFileError(text))
+        return self.report
+
+    def _finish(self) -> Job[ImportReport]:
+        """After the keys, load the tables."""
+        if self._has_tables:
+            if self.ttl_s is not None:
+                self.warn("--ttl does not apply to DynamoDB tables, whose items have their own attribute for that")
+            return (yield from self.load_tables(None, None))
+        if self.report.counts["skipped"] == self.report.counts.total() > 0:
+            self.warn("no key of the file begins with the prefix. It is added to keys only together with --key FIELD")
         return self.report
 
     def _status(self) -> Job[dict[str, Any]]:
@@ -132,37 +163,63 @@ class Import:
     def _load(self, states: Iterable[State], meter: Meter, *, replace: bool, is_own: bool) -> Job[None]:
         own = bytes.fromhex(self._cluster) if is_own else None
         sink = ClusterSink(timeout_s=self.timeout_s, replace=replace, own=own)
-        counters, states = ImportedCounters(), self._without_tables(states)
+        core = yield from target_core()
+        states = (self._with_ttl(state, core.time) for state in self._chosen_keys(states))
+        self.report.protected |= not replace
+        if self.dry_run:
+            self._count(states, meter, core.time, writes=replace or not is_own)
+            return
+        counters = ImportedCounters()
         if replace or not is_own:  # otherwise nothing is written
             states = counters.noting(states)
         yield from copy(Pages(paged(states)), sink, meter, writers=WRITERS_COUNT)
         if not sink.failures and (mixed := (yield from counters.compare())):
             self.warn(mixed)
         self.report.counts += sink.counts
-        self.report.protected |= not replace
         for error in sink.failures.values():
             self.report.fail(error)
         if sink.lost_fences:
             self.warn(f"{count_text(sink.lost_fences, 'fencing token')} left out: a node runs an earlier release")
 
-    def _without_tables(self, states: Iterable[State]) -> Iterator[State]:
-        """Leave out what `load_tables` restores. Written back as it is, it could be purged or lack its table.
+    def _with_ttl(self, state: State, now: int) -> State:
+        if self.ttl_s is None:
+            return state
+        expiry = now + from_ms(ceil(self.ttl_s * 1000))
+        return state._replace(versions=[one._replace(end=one.end or expiry) for one in state.versions])
 
+    def _count(self, states: Iterable[State], meter: Meter, now: int, *, writes: bool) -> None:
+        """Count the states of a dry run. *writes*: whether a real run would write those that have not expired."""
+        for state in states:
+            has_expired = bool(state.versions) and all(0 < one.end <= now for one in state.versions)
+            self.report.counts["expired" if has_expired else "written" if writes else "left"] += 1
+            meter.add(1)
+
+    def _is_chosen(self, address: Address) -> bool:
+        """Whether a row of the DynamoDB gateway belongs to a table whose keys have the prefix."""
+        return f"{table_of(address) or ''}/".encode().startswith(self.prefix)
+
+    def _chosen_keys(self, states: Iterable[State]) -> Iterator[State]:
+        """Yield those with the prefix, but for the rows of tables, which `load_tables` restores.
+
+        Written back as they are, those rows could be purged or lack their table.
         An error of the file ends the states, so that those before it are still written.
         """
+        prefixes = stored_prefixes(self.prefix)
         try:
             for state in states:
-                if (row := _table_row(state)) is None:
+                if (row := _table_row(state)) is not None:
+                    self._has_tables |= row[0].key != layout.JANITOR_KEY and self._is_chosen(row[0])
+                elif state.stored_key.startswith(prefixes):
                     yield state
-                elif row[0].key != layout.JANITOR_KEY:
-                    self._has_tables = True
+                else:
+                    self.report.counts["skipped"] += 1
         except DynafastError as error:
             self.report.failure = error
 
-    def _read_lines(self, key_field: str | None) -> Iterator[TextRow]:
+    def _read_lines(self, key_field: str | None, unused: lines.UnusedFields | None = None) -> Iterator[TextRow]:
         """Yield the rows of a JSON file, and then report whether it is an export that lacks its end."""
         marks = lines.Marks()
-        yield from lines.read_rows(self.source, key_field, self._cluster, marks)
+        yield from lines.read_rows(self.source, key_field, self._cluster, marks, unused)
         self._has_gaps = marks.has_gaps
         if key_field is None and marks.unfinished > 0:
             self.report.fail(

@@ -49,15 +49,18 @@ class ImportReport:
     """What an import of a file has done.
 
     Attributes:
-        counts: keys by outcome, as `ClusterSink.counts` has them. The items of tables are not among them.
+        counts: keys by outcome, as `ClusterSink.counts` has them, and "skipped" for those without the prefix. The
+            items of tables are not among them.
         failure: the first error that is not a table's.
         protected: whether keys of the cluster took precedence over the file.
+        is_dry_run: whether nothing was written, so that the counts say what would be.
     """
 
     counts: Counter[str] = field(default_factory=Counter)
     failure: DynafastError | None = None
     protected: bool = False
     tables: list[TableOutcome] = field(default_factory=list)
+    is_dry_run: bool = False
 
     def fail(self, error: DynafastError) -> None:
         """Note an error, unless there was one before."""

@@ -9,7 +9,7 @@ from dynafast.client.results import Version
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.dynamodb.streams.redaction import without_records
-from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, database_prefix
 
 __all__ = [
     "ATOMIC_ITEMS",
@@ -19,6 +19,7 @@ __all__ = [
     "exported_state",
     "redacted",
     "scope_text",
+    "stored_prefixes",
     "table_of",
     "table_row",
     "worth_saving",
@@ -71,6 +72,13 @@ def worth_saving(page: StatePage) -> Iterable[StatePage]:
         elif (value := without_records(names[0], values[0][1])) is not None:
             kept.append((key, flags, version, fence, [(values[0][0], value, values[0][2])]))
     return [page] if len(rows) == len(items) and kept == rows else merge_runs([[others], [StatePage.of_rows(kept)]])
+
+
+def stored_prefixes(prefix: bytes) -> tuple[bytes, ...]:
+    """Return what the stored keys begin with that a plain prefix covers, as in a scan."""
+    items = (items_prefix(prefix), item_key(b"", prefix))
+    atomic = (*items, *(database_prefix(number) + prefix for number in range(DATABASES_COUNT)))
+    return (prefix, *items, *(ATOMIC_PREFIX + one for one in atomic))
 
 
 def scope_text(prefix: bytes) -> str:

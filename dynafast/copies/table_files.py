@@ -160,8 +160,11 @@ class TableSource:
             raise BadRequestError(f"line {line}: the item has {size:,} bytes, and the limit is {ITEM_MAX:,}: split it")
         return Sized(attributes, size)
 
-    def check(self, show: Callable[[int], object]) -> None:
-        """Read everything without writing, and give the warnings. *show* gets the number of items now and then."""
+    def check(self, show: Callable[[int], object]) -> int:
+        """Read everything without writing, give the warnings, and return the number of items.
+
+        *show* gets their number so far now and then.
+        """
         warnings = Warnings()
 
         def rows() -> Iterator[TextRow]:
@@ -176,6 +179,7 @@ class TableSource:
         count = check(rows(), warnings, show)
         for warning in filter(None, [*warnings, self._listing.warning, None if count else "there are no items"]):
             self._warn(warning)
+        return count
 
 
 def _fault(fields: Any) -> str | None:

@@ -3,6 +3,7 @@
 May not: touch a socket, a clock or a random source; wait.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
@@ -20,7 +21,7 @@ from dynafast.dynamodb.saved import SavedTable, SavedTables
 from dynafast.dynamodb.steps import Operation
 from dynafast.errors import ExportFileError
 
-__all__ = ["Choice", "check_format", "load_exported", "load_files"]
+__all__ = ["Choice", "check_format", "count_exported", "load_exported", "load_files"]
 
 
 class Choice(NamedTuple):
@@ -54,12 +55,32 @@ def load_exported(
     saved: SavedTables, choice: Choice, meter: Meter, warn: Callable[[str], object]
 ) -> Job[list[TableOutcome]]:
     """Restore the chosen tables of an export."""
+    names = _chosen_names(saved, choice)
+    loader = Loader((yield from new_context()), meter, warn)
+    return (yield from loader.load_saved(saved, names, choice.mode, partial(_check, choice)))
+
+
+def count_exported(saved: SavedTables, choice: Choice) -> list[TableOutcome]:
+    """Return how many items `load_exported` would write at most, without asking the cluster."""
+    names = _chosen_names(saved, choice)
+    counts = Counter(item.table for item in saved.items(names))
+    outcome = "left" if choice.mode is Mode.COMPARE else "written"
+    return [
+        TableOutcome(new, Counter({outcome: counts[old]}), failure=_problem_of(old, saved.tables[old]))
+        for old, new in names.items()
+    ]
+
+
+def _problem_of(name: str, table: SavedTable) -> ExportFileError | None:
+    return None if table.problem is None else ExportFileError(f"table {name}: {table.problem}")
+
+
+def _chosen_names(saved: SavedTables, choice: Choice) -> dict[str, str]:
+    """Return the name in the cluster of each chosen table, by its saved name."""
     if choice.table is not None and choice.table not in saved.tables:
         others = f"Its tables are {name_list(sorted(saved.tables))}" if saved.tables else "It has no tables"
         raise ExportFileError(f"the export has no table {choice.table!r}. {others}")
-    names = {name: choice.name or name for name in sorted(saved.tables) if choice.table in (None, name)}
-    loader = Loader((yield from new_context()), meter, warn)
-    return (yield from loader.load_saved(saved, names, choice.mode, partial(_check, choice)))
+    return {name: choice.name or name for name in sorted(saved.tables) if choice.table in (None, name)}
 
 
 def _check(choice: Choice, _table: SavedTable, restore: Restore) -> Operation[None]:
@@ -71,12 +92,14 @@ def _check(choice: Choice, _table: SavedTable, restore: Restore) -> Operation[No
 
 
 def load_files(
-    asked: TableFiles, rate: float | None, progress: OnProgress, warn: Callable[[str], object]
+    asked: TableFiles, rate: float | None, progress: OnProgress, warn: Callable[[str], object], *, dry_run: bool = False
 ) -> Job[list[TableOutcome]]:
-    """Check files, and then write their items to a table, which is created if it is described."""
+    """Check files. Unless it is a *dry_run*, write their items to a table, which is created if it is described."""
     yield from check_format()
     files = TableSource(asked, (yield from live_definition(asked.name)), warn)
-    files.check(lambda count: progress(Progress("check", count, files.fraction_read())))
+    total = files.check(lambda count: progress(Progress("check", count, files.fraction_read())))
+    if dry_run:
+        return [TableOutcome(asked.name, Counter(written=total))]
     loader = Loader((yield from new_context()), Meter("import", progress, rate=rate, part=files.fraction_read), warn)
     load = yield from loader.begin(asked.name, files.mode, lambda restore: restore.begin(files.blueprint))
     return (yield from loader.load((load, item) for _, item in files.items()))

@@ -230,7 +230,7 @@ def test_errors_name_the_remedy_and_not_the_password(url, cluster, capsys, monke
         ([f"redis://:secret@{place}?colour=red"], 2, "must look like"),
         ([f"redis://:secret@{free_address()}"], 6, "no response"),
         ([f"redis://:secret@{place}", "--key", "id"], 2, "--key is for files"),
-        ([__file__, "--dry-run"], 2, "--dry-run is for"),
+        ([url, "--ttl", "1h"], 2, "--ttl is for files"),
     ]:
         assert run(cluster, *words) == status, words
         said = "".join(capsys.readouterr())

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from dynafast._ext.clock import from_ms
-from dynafast._ext.keys import item_key, items_prefix, split_item
+from dynafast._ext.keys import item_key, split_item
 from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call
 from dynafast.client.counters.layout import window_id
@@ -23,11 +23,11 @@ from dynafast.copies.pipeline import Meter, OnProgress, Page, Pages, copy, retri
 from dynafast.copies.results import RestoreResult, TableOutcome
 from dynafast.copies.sink import WRITERS_COUNT, ClusterSink, paced
 from dynafast.copies.sources import definitions
-from dynafast.copies.states import ATOMIC_ITEMS, scope_text, table_of, table_row
+from dynafast.copies.states import ATOMIC_ITEMS, scope_text, stored_prefixes, table_of, table_row
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.errors import AccessDeniedError, RefusedError
-from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, database_prefix
+from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX
 from dynafast.tokens import claim
 from dynafast.wording import count_text
 
@@ -184,7 +184,7 @@ class _Restore:
 
     def _key_pages(self, backup: Merged) -> Iterator[StatePage]:
         """Yield the states to write, which are not those of tables. An empty cluster needs no deletions."""
-        prefixes = _stored_prefixes(self._prefix)
+        prefixes = stored_prefixes(self._prefix)
         for whole in self._pages(backup):
             page = whole.split(prefixes)[0] if self._prefix else whole
             of_tables = {
@@ -242,13 +242,6 @@ def _restored_prefix(saved: bytes, asked: bytes, allowed: bytes) -> bytes:
         remedy = ": add --prefix" * allowed.startswith(wanted)
         raise AccessDeniedError(f"the token covers only {scope_text(allowed)}{remedy}", code="forbidden")
     return wanted
-
-
-def _stored_prefixes(prefix: bytes) -> tuple[bytes, ...]:
-    """Return what the stored keys begin with that a plain prefix covers, as in a scan."""
-    items = (items_prefix(prefix), item_key(b"", prefix))
-    atomic = (*items, *(database_prefix(number) + prefix for number in range(DATABASES_COUNT)))
-    return (prefix, *items, *(ATOMIC_PREFIX + one for one in atomic))
 
 
 def _table_rows(page: StatePage) -> Iterator[tuple[Address, bytes]]:

@@ -27,7 +27,7 @@ from dynafast.client.calls.items import Items
 from dynafast.client.results import GetResult
 from dynafast.copies import archive
 from dynafast.copies.formats.objects import Item, read_objects
-from dynafast.copies.formats.rows import TextRow, excerpt, find_name, name_list, version_of
+from dynafast.copies.formats.rows import TextRow, Warnings, excerpt, find_name, name_list, version_of
 from dynafast.copies.formats.source import SourceFile
 from dynafast.errors import BadRequestError, TooLargeError
 from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VALUE_MAX, VERSIONS_MAX_COUNT
@@ -36,6 +36,14 @@ from dynafast.protocol import ATOMIC_PREFIX, is_uint
 OBJECT_MAX = 4 * VALUE_MAX  # characters of a user's object; allows for indentation
 EXPORT_LINE_MAX = 7 * RECORD_MAX  # a control character takes six characters in JSON
 BEGINS, ENDS, HAS_GAPS = "export_begins", "export_ends", "export_has_gaps"
+
+UNUSED_MAX = 1000  # names of unused fields that are remembered
+
+_REMEDIES = {
+    "ttl": "give 'expires' in Unix seconds, or pass --ttl",
+    "atomic": "it applies only to an item, whose line has 'item_of' in the place of 'key'",
+    "item": "the line of an item has 'item_of' in the place of 'key'",
+}
 
 _as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would make an encoder for each row
 
@@ -83,6 +91,45 @@ class Marks:
         self.has_gaps |= HAS_GAPS in fields
 
 
+class UnusedFields:
+    """Warns once of each field that the lines of an export have, and that an import does not use."""
+
+    def __init__(self, warnings: Warnings) -> None:
+        self._warnings = warnings
+        self._seen: set[str] = set()
+
+    def note(self, item: Item) -> None:
+        """Check a line that is valid."""
+        for name in _unused(item.fields):
+            if name not in self._seen and len(self._seen) < UNUSED_MAX:
+                self._seen.add(name)
+                remedy = _REMEDIES.get(name, "to store each whole object as the value, pass --key FIELD")
+                text = f"the field {excerpt(name)} is ignored, here and in any later line: {remedy}"
+                self._warnings.add("ignored fields", item.line, text)
+
+
+def _unused(fields: dict[str, Any]) -> Iterator[str]:
+    """Yield the names of the fields that `_exported_row` does not read, also of those inside ``values``."""
+    used = {"expires", "fence", "cluster", BEGINS, ENDS, HAS_GAPS}
+    if _is_item(fields):
+        used |= {_spelling("item_of", fields), _spelling("item", fields), "atomic"}
+    else:
+        used.add(_spelling("key", fields))
+    used.add("values" if "values" in fields else _spelling("value", fields))
+    yield from (name for name in fields if name not in used)
+    for value in fields.get("values", ()):
+        yield from (name for name in value if name not in ("expires", _spelling("value", value)))
+
+
+def _spelling(name: str, fields: dict[str, Any]) -> str:
+    """Return the field from which `_unnamed` takes *name*."""
+    return f"{name}_b64" if f"{name}_b64" in fields else name
+
+
+def _is_item(fields: dict[str, Any]) -> bool:
+    return "item_of" in fields or "item_of_b64" in fields
+
+
 def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
     if (names := split_item(key := row.key)) is None:
         fields = named("key", key)
@@ -113,7 +160,9 @@ def as_item(row: TextRow, field: str) -> TextRow:
         raise BadRequestError(f"line {row.line}: {error}") from error
 
 
-def read_rows(source: SourceFile, field: str | None, cluster: str, marks: Marks | None = None) -> Iterator[TextRow]:
+def read_rows(
+    source: SourceFile, field: str | None, cluster: str, marks: Marks | None = None, unused: UnusedFields | None = None
+) -> Iterator[TextRow]:
     """Yield the rows of a JSON file.
 
     Args:
@@ -121,6 +170,7 @@ def read_rows(source: SourceFile, field: str | None, cluster: str, marks: Marks 
         field: the field that holds the key; None: the file is an export.
         cluster: the id of the cluster that the rows go to.
         marks: where to count the marks of an export.
+        unused: what gets to see the lines of an export.
 
     Raises:
         BadRequestError: an object is malformed. The message names its line.
@@ -135,6 +185,8 @@ def read_rows(source: SourceFile, field: str | None, cluster: str, marks: Marks 
             raise BadRequestError(f"line {item.line}: a \\u escape is half of a surrogate pair: correct it") from None
         except (ValueError, TypeError, TooLargeError) as error:
             raise BadRequestError(f"line {item.line}: {error}") from error
+        if field is None and unused is not None:
+            unused.note(item)
         yield row
 
 
@@ -162,7 +214,7 @@ def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
 
 def _stored_key(fields: dict[str, Any]) -> bytes:
     """Return the key of an exported line, as `Client.restore_many` takes it."""
-    if fields.keys().isdisjoint(("item_of", "item_of_b64")):
+    if not _is_item(fields):
         return _unnamed("key", fields)
     if not isinstance(atomic := fields.get("atomic", False), bool):
         raise TypeError("the field 'atomic' must be true or false: correct it")

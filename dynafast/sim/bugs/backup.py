@@ -74,7 +74,7 @@ BUGS = {
     "new-cluster-renumbers": harm(
         "collection-during-a-first-restore", instead(Applier, "_is_pristine", lambda _: False)
     ),
-    "restore-beyond-prefix": harm("restore-of-a-prefix", instead(restoring, "_stored_prefixes", lambda _: (b"",))),
+    "restore-beyond-prefix": harm("restore-of-a-prefix", instead(restoring, "stored_prefixes", lambda _: (b"",))),
     "exact-beyond-prefix": harm("restore-of-a-prefix", around(sink, "Listing", lambda listing, ask, _: listing(ask))),
     "import-drops-fences": harm("import-with-fencing-tokens", instead(sink.ClusterSink, "_raise_fences", skipped())),
     "pages-overtake": harm(
