@@ -8,7 +8,7 @@ import click
 from dynafast.wording import UNITS_S, parse_duration
 
 
-class Duration(click.ParamType):
+class Duration(click.types.FloatParamType):
     """A time in the *unit* of its option, which is also the unit of a plain number.
 
     With *limits*, the time must be in that range. Otherwise the command checks it.
