@@ -86,8 +86,8 @@ def _describe(cluster: DevCluster, *, is_kept: bool) -> None:
         click.echo(f"{name:<10} {text}".rstrip())
     victim = cluster.nodes[:2][-1].name
     click.echo("\nIn another shell:")
-    if first.address != str(DEFAULT_ADDRESS):
-        click.echo(f"  export DYNAFAST_AT={','.join(cluster.local_addresses)}")
+    remark = f"  # optional while {first.name} is up" if first.address == str(DEFAULT_ADDRESS) else ""
+    click.echo(f"  export DYNAFAST_AT={','.join(cluster.local_addresses)}{remark}")
     click.echo("  dynafast put cart milk")
     click.echo(f"  dynafast dev kill {victim}    # or: dynafast dev freeze {victim}")
     click.echo("  dynafast get cart")

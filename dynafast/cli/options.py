@@ -131,7 +131,8 @@ def open_client(at: tuple[str, ...], timeout: float) -> Iterator[Client]:
         except NotReachedError as error:
             tried = f" of {', '.join(nodes)}" if len(nodes) > 1 else ""
             raise NotReachedError(
-                f"no node reached{tried}: {error}. Start one with dynafast serve, or name another with --at HOST:PORT"
+                f"no node reached{tried}: {error}. Start one with dynafast serve or dynafast dev, "
+                "or name another with --at HOST:PORT"
             ) from error
 
 
