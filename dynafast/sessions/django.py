@@ -154,7 +154,10 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         if self._cleared and (stored.in_doubt or (_USER in before and anonymous)):
             return self._sessions().rotate(stored, data, age, logout=True, anonymous=anonymous)
         if self._login_needs_new_key():
-            return self._sessions().rotate(stored, data, age, repeated=before.get(_USER) == self.get(_USER))
+            repeated = before.get(_USER) == self.get(_USER)
+            if repeated:
+                stored = self._without_own_changes(stored, self._before)
+            return self._sessions().rotate(stored, data, age, repeated=repeated)
         if stored.state is State.UNKNOWN and not self._session:
             return stored  # there is nothing to store, so the cookie can stay as it is
         # A signature has a timestamp, so the bytes differ even if the values are the same.
@@ -162,6 +165,13 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         if renewal and stored.data is not None and (not before or self._has_current_signature(stored.data)):
             data = stored.data
         return self._sessions().save(stored, data, age, renewal=renewal, anonymous=anonymous)
+
+    def _without_own_changes(self, stored: Session, loaded: Session) -> Session:
+        """Undo what the view has saved under the old key, such as a second factor. That key stays valid for now."""
+        if loaded.data is None or loaded.data == stored.data:
+            return stored
+        age = self.get_expiry_age(expiry=self._values(loaded).get("_session_expiry"))
+        return self._sessions().save(stored, loaded.data, age)
 
     def _login_needs_new_key(self) -> bool:
         """Whether the request has logged in again and has changed the session, as after a second factor.
@@ -198,7 +208,8 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         except UnavailableError:  # fallbacks can take a marker, even where they cannot serve a read
             stored = Session(session_key, State.UNKNOWN)
         is_flush = self._cleared and session_key == own_key  # Django's logout calls `clear`, and then this
-        ended = self._sessions().end(stored, successors=is_flush)
+        # A site that allows one session for each user deletes the old key after a login. That is no logout.
+        ended = self._sessions()._run(lambda rules: rules.end(stored, successors=is_flush, alone=not is_flush))
         if session_key == own_key:
             self._stored = ended
         if is_flush:

@@ -120,7 +120,8 @@ class SessionDict(dict[str, Any]):
                 return lambda sessions: sessions.rotate(loaded, data, ttl, logout=True, anonymous=anonymous)
             return (lambda sessions: sessions.end(loaded, successors=True)) if self._cookie else None
         if self._is_login(before, after):
-            repeated = self._repeated_login and not self._regenerate
+            is_same_user = all(user[path] == who for path, who in logins(before, self._login_keys).items())
+            repeated = self._repeated_login and is_same_user and not self._regenerate
             return lambda sessions: sessions.rotate(loaded, data, ttl, anonymous=anonymous, repeated=repeated)
         if data != loaded.data and text != self._serializer.dumps(before):
             return lambda sessions: sessions.save(loaded, data, ttl, anonymous=anonymous)

@@ -10,6 +10,10 @@ siblings, and the marker wins. Three rules keep it in place:
 
 A renewal touches the version that was loaded. Whatever replaces that version also replaces its renewals.
 
+A *repeated* login copies the session to a new id, and leaves the old id as it is, because the browser may never get
+the new one. The two sessions name each other's keys, and a load of either looks at the other. So the first use of the
+new id ends the old one, and a logout with either id ends both, even if an outage has hidden the link from the logout.
+
 During an outage, a read can miss a session that exists. The visitor then keeps the cookie. If a page stores something
 meanwhile, such as a CSRF token, that goes to a *stand-in*: a new session that yields to the original once that is
 found. A login or a logout ends both.
@@ -41,7 +45,7 @@ from dynafast.sessions.ids import (
     stand_in_id,
 )
 from dynafast.sessions.records import Record, Records, Steps
-from dynafast.sessions.values import Marker, Save, same_change
+from dynafast.sessions.values import Marker, Save, same_change, with_successors
 
 MARKER_MARGIN_MS = 3_600_000  # a marker outlives the saves by this much, which covers delays and clock errors
 REPLACED_MS = 10_000  # for so long after an id has changed, requests with the old one may still arrive
@@ -133,6 +137,10 @@ class Rules:
         if id is None or not is_id(id):
             return Session()
         session = yield from self._read(id)
+        if session._save is not None and session._save.predecessor is not None:
+            session = yield from self._take_over(id, session, session._save)
+        if session._save is not None and session._save.successors:
+            session = yield from self._yield_to_successors(id, session, session._save)
         hidden = original_id(id) or (session._save.original if session._save else None)
         if hidden is None or isinstance(session._record.value, Marker) or stand_ins == STAND_INS_MAX_COUNT:
             return session
@@ -152,7 +160,7 @@ class Rules:
         if value is None:
             state = State.UNKNOWN if _may_turn_up(id, record.miss, now_ms) else State.MISSING
         else:
-            state = State.REPLACED if now_ms < value.replaced_ms + REPLACED_MS else State.ENDED
+            state = _state_after(value, now_ms)
         return Session(id, state, _record=record)
 
     def _marker(self, key: bytes) -> Steps[Marker | None]:
@@ -168,6 +176,71 @@ class Rules:
         with suppress(UnavailableError):
             return (yield from self._read(id)).state is State.REPLACED
         return False
+
+    # ---- the two ids of a repeated login
+
+    def _copy(self, key: bytes, record: Record, old: Save, data: bytes, ttl_ms: int) -> Steps[Session]:
+        """Start a successor of the session *old*, whose *record* was just read. That keeps its data and its expiry."""
+        now_ms = yield from self._records.now_ms()
+        save = Save(data, now_ms, now_ms, now_ms + self._lifetime_ms)
+        save = save._replace(predecessor=key, predecessor_deadline_ms=old.deadline_ms)
+        successor = yield from self._write(Session(self._new_id(now_ms, ttl_ms), State.LIVE), save, ttl_ms)
+        linked = with_successors(old, [self.key(successor.id), *old.successors])
+        written = yield from self._records.put(key, linked, record.context, max(1, record.expires_ms - now_ms))
+        if written is None or written.live > 1:
+            found = yield from self._marker(key)
+            if found is not None and found.logout:
+                raise SessionEndedError(NOT_SAVED)
+        return successor
+
+    def _take_over(self, id: str, session: Session, save: Save) -> Steps[Session]:
+        """At the first use of a new id, end the old one. If that was logged out, end this one instead.
+
+        The link is dropped last. If a write fails, the page is served, and the next load tries again.
+        """
+        assert save.predecessor is not None
+        old = yield from self._records.read(save.predecessor)
+        found, now_ms = old.value, to_ms(self._core.time)
+        try:
+            if not isinstance(found, Marker):
+                successors = {self.key(id), *(found.successors if found else ())}
+                marker = Marker(logout=False, replaced_ms=now_ms, successors=tuple(sorted(successors)), repeated=True)
+                lasts_ms = max(0, save.predecessor_deadline_ms - now_ms) + MARKER_MARGIN_MS
+                yield from self._records.put(save.predecessor, marker, old.context, lasts_ms)
+                found = yield from self._marker(save.predecessor)
+            if found is not None and found.ends_both:
+                return (yield from self._close(id, session, LOGOUT))
+            if old.miss is Miss.HIDDEN:
+                return session
+            # The session now gets the part of its TTL that `_while_unused` has held back.
+            wanted_ms = save.saved_ms + save.ttl_ms
+            expires_ms = wanted_ms if wanted_ms > save.predecessor_deadline_ms else session._record.expires_ms
+            used = save._replace(predecessor=None, predecessor_deadline_ms=0)
+            yield from self._records.put(self.key(id), used, session._record.context, max(1, expires_ms - now_ms))
+        except DynafastError:
+            return session
+        return (yield from self._read(id))
+
+    def _yield_to_successors(self, id: str, session: Session, save: Save) -> Steps[Session]:
+        """End an old id if a new one has been used. An outage or an earlier release can have missed the link then."""
+        for key in save.successors:
+            with suppress(UnavailableError):
+                value = (yield from self._records.read(key)).value
+                if isinstance(value, Marker):
+                    marker = Marker(value.ends_both, value.replaced_ms, repeated=value.repeated)
+                    return (yield from self._close(id, session, marker))
+                if value is not None and (value.predecessor is None or value.successors):
+                    marker = Marker(logout=False, replaced_ms=to_ms(self._core.time), repeated=True)
+                    return (yield from self._close(id, session, marker))
+        return session
+
+    def _close(self, id: str, session: Session, marker: Marker) -> Steps[Session]:
+        """End a session because of its other id. It counts as ended even if the marker cannot be stored now."""
+        with suppress(DynafastError):
+            yield from self._mark(session, marker)
+            if (stored := (yield from self._read(id)))._save is None:
+                return stored
+        return Session(id, _state_after(marker, to_ms(self._core.time)), _record=Record(marker))
 
     # ---- saving
 
@@ -216,15 +289,17 @@ class Rules:
         """Extend a session, unless another request has changed it, and so has set its expiry."""
         key, ttl_ms = self.key(session.id), _within_lifetime(ttl_ms, save)
         if ttl_ms <= 0:
-            return (yield from self.end(session))
-        if not (yield from self._records.touch(key, session._record, ttl_ms)):
+            return (yield from self.end(session, alone=True))
+        touch_ms = _while_unused(ttl_ms, save)
+        if not (yield from self._records.touch(key, session._record, touch_ms)):
             current = yield from self._records.read(key)
             if current.miss in (Miss.PROVEN, Miss.ELSEWHERE) or isinstance(current.value, Marker):
                 raise SessionEndedError(NOT_SAVED)
             if current.value is None or not same_change(current.value, save):
                 return session
             session = replace(session, _record=current)
-            if not (yield from self._records.touch(key, current, ttl_ms)):  # there are siblings to merge
+            if not (yield from self._records.touch(key, current, touch_ms)):  # there are siblings to merge
+                save = save._replace(successors=current.value.successors)
                 return (yield from self._write(session, save, ttl_ms))
         return replace(session, idle_s=0.0)
 
@@ -232,18 +307,19 @@ class Rules:
         save = save._replace(ttl_ms=_within_lifetime(ttl_ms, save))
         key, context = self.key(session.id), session._record.context
         if save.ttl_ms <= 0:
-            return (yield from self.end(replace(session, _record=session._record._replace(value=save))))
-        written = yield from self._records.put(key, save, context, save.ttl_ms)
+            return (yield from self.end(replace(session, _record=session._record._replace(value=save)), alone=True))
+        lasts_ms = _while_unused(save.ttl_ms, save)
+        written = yield from self._records.put(key, save, context, lasts_ms)
         if written is None or (written.live > 1 and (yield from self._marker(key))):
             raise SessionEndedError(NOT_SAVED)
-        record = Record(save, written.context or context, save.saved_ms + save.ttl_ms)
+        record = Record(save, written.context or context, save.saved_ms + lasts_ms)
         return replace(session, idle_s=0.0, _record=record)
 
     # ---- ending
 
-    def end(self, session: Session, *, successors: bool = False) -> Steps[Session]:
-        """Log out."""
-        yield from self._mark(session, LOGOUT)
+    def end(self, session: Session, *, successors: bool = False, alone: bool = False) -> Steps[Session]:
+        """Log out. With *alone*, a new id that a repeated login has made stays valid."""
+        yield from self._mark(session, LOGOUT._replace(alone=alone))
         if successors:
             yield from self._end_successors(session)
         return Session(session.id, State.ENDED)
@@ -260,12 +336,19 @@ class Rules:
     ) -> Steps[Session]:
         """Start a session, and then end the old one. In that order, a refused write leaves the visitor the old one.
 
-        Some sites log their user in with every request. After a *repeated* login, requests that still have the old id
-        would do so in an empty session, whose cookie would replace the new one. So they start no session.
+        Some sites log their user in with every request. So after a *repeated* login, the old id lasts until the new one
+        is used. Requests that still have it then would log in to an empty session, whose cookie would replace the new
+        one. So they start no session.
         """
         ended = session._record.value
         if session.state is State.REPLACED and isinstance(ended, Marker) and ended.repeated and not logout:
             raise SessionEndedError(NOT_SAVED)
+        if repeated and not (logout or anonymous or session.in_doubt) and session.state is State.LIVE:
+            record = session._record
+            with suppress(UnavailableError):
+                record = yield from self._records.read(self.key(session.id))
+            if isinstance(record.value, Save) and not record.value.anonymous:
+                return (yield from self._copy(self.key(session.id), record, record.value, data, ttl_ms))
         successor = yield from self.create(data, ttl_ms, anonymous=anonymous)
         marker = Marker(logout, to_ms(self._core.time), repeated=repeated)
         if session._save is not None and not session._save.anonymous and not logout:
@@ -300,10 +383,12 @@ class Rules:
         key = self.key(session.id)
         if session.state is State.REPLACED:
             if marker.logout:  # beside the lasting marker, for changes of id that are still in flight
-                yield from self._records.put(key, LOGOUT, None, MARKER_MARGIN_MS)
+                yield from self._records.put(key, LOGOUT._replace(alone=marker.alone), None, MARKER_MARGIN_MS)
             return
         if session.in_doubt:
             yield from self._mark(Session(session._hidden or original_id(session.id), State.UNKNOWN), marker)
+        if session._save is not None:
+            marker = marker._replace(successors=(*marker.successors, *session._save.successors))
         ttl_ms = max(0, (yield from self._revivable_ms(session))) + MARKER_MARGIN_MS
         yield from self._records.put(key, marker, session._record.context, ttl_ms)
 
@@ -326,6 +411,17 @@ def _may_turn_up(id: str, miss: Miss | None, now_ms: int) -> bool:
         # The node that has dated the id may be ahead of ours.
         return is_dated_within(id, now_ms, ARRIVAL_MS + MAX_OFFSET_MS)
     return miss is Miss.HIDDEN
+
+
+def _state_after(marker: Marker, now_ms: int) -> State:
+    return State.REPLACED if now_ms < marker.replaced_ms + REPLACED_MS else State.ENDED
+
+
+def _while_unused(ttl_ms: int, save: Save) -> int:
+    """Shorten the TTL of an unused successor, so that it cannot outlive the marker of a logout with the old id."""
+    if save.predecessor is None:
+        return ttl_ms
+    return min(ttl_ms, max(1, save.predecessor_deadline_ms - save.saved_ms))
 
 
 def _idle_ms(save: Save, expires_ms: int, now_ms: int) -> int:

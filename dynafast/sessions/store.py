@@ -83,11 +83,12 @@ class BaseSessions(Generic[_Client, _Result]):
         """Store *data* under a new id, and end the old session. Do this at every login.
 
         Pass *logout* if the data does not continue the old session's login. Pass *repeated* if its user has only
-        logged in again: requests that still have the old id then start no session of their own for ten seconds.
+        logged in again: the old id then keeps its old data until the new one is first loaded, and a logout with either
+        ends both. For ten seconds after that load, requests with the old id start no session of their own.
 
         Raises:
-            SessionEndedError: without *logout*, another request has logged the session out, or has just repeated its
-                login.
+            SessionEndedError: without *logout*, another request has logged the session out, or has just used the new
+                id of a repeated login.
         """
         ttl_ms = self._ttl_ms(ttl)
         return self._run(

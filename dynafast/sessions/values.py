@@ -11,6 +11,7 @@ from dynafast._ext.codec import dumps, loads
 from dynafast.errors import DynafastError
 
 SAVE, MARKER = 0, 1
+UNUSED_MAX_COUNT = 8  # successors that a save names. Each costs a read whenever the session is loaded
 
 logger = logging.getLogger("dynafast.sessions")
 
@@ -26,6 +27,9 @@ class Save(NamedTuple):
         original: the id of the session for which this one stands in, if an earlier release has created it.
         ttl_ms: the TTL with which this version was written; 0: unknown.
         anonymous: nobody has been logged in under this id.
+        successors: the keys of the sessions to which repeated logins have copied this one, the latest first.
+        predecessor: the key of the session from which a repeated login has copied this one, until this one is used.
+        predecessor_deadline_ms: the *deadline_ms* of that session.
     """
 
     data: bytes
@@ -35,6 +39,9 @@ class Save(NamedTuple):
     original: str | None = None
     ttl_ms: int = 0
     anonymous: bool = False
+    successors: tuple[bytes, ...] = ()
+    predecessor: bytes | None = None
+    predecessor_deadline_ms: int = 0
 
 
 class Marker(NamedTuple):
@@ -45,12 +52,19 @@ class Marker(NamedTuple):
         replaced_ms: when the visitor was given another id; 0: never.
         successors: the keys, not the ids, of the sessions to which a login has moved from here.
         repeated: the id was changed at a login of the user who was logged in already.
+        alone: the logout is meant for this id alone, and not for an unused successor.
     """
 
     logout: bool
     replaced_ms: int
     successors: tuple[bytes, ...] = ()
     repeated: bool = False
+    alone: bool = False
+
+    @property
+    def ends_both(self) -> bool:
+        """Whether this is a logout that also ends the other id of a repeated login."""
+        return self.logout and not self.alone
 
 
 def encode(value: Save | Marker) -> bytes:
@@ -63,9 +77,11 @@ def decode(stored: bytes) -> Save | Marker:
     try:
         match loads(stored):
             case [kind, _, int(), int(), int(), str() | None, *_] as fields if kind == SAVE:
-                return Save(*fields[1 : 1 + len(Save._fields)])
+                save = Save(*fields[1 : 1 + len(Save._fields)])
+                return save._replace(successors=tuple(save.successors))
             case [kind, logout, int(replaced_ms), *more] if kind == MARKER:
-                return Marker(logout, replaced_ms, tuple(more[0]) if more else (), more[1:2] == [True])
+                successors = tuple(more[0]) if more else ()
+                return Marker(logout, replaced_ms, successors, repeated=more[1:2] == [True], alone=more[2:3] == [True])
             case _:
                 log_undecodable("it is neither a save nor a marker")
     except (DynafastError, TypeError, ValueError) as error:
@@ -92,8 +108,16 @@ def winner(siblings: list[Save | Marker]) -> Save | Marker:
     if markers:
         successors = tuple(sorted({key for one in markers for key in one.successors}))
         logout, replaced_ms = any(one.logout for one in markers), max(one.replaced_ms for one in markers)
-        return Marker(logout, replaced_ms, successors, all(one.repeated for one in markers))
-    return max((one for one in siblings if isinstance(one, Save)), key=_recency)
+        alone = logout and not any(one.ends_both for one in markers)
+        return Marker(logout, replaced_ms, successors, all(one.repeated for one in markers), alone)
+    saves = [one for one in siblings if isinstance(one, Save)]
+    saves.sort(key=lambda save: (_recency(save), save.successors), reverse=True)
+    return with_successors(saves[0], [key for save in saves for key in save.successors])
+
+
+def with_successors(save: Save, keys: list[bytes]) -> Save:
+    """Return a save that names the first of these successors, each of them once."""
+    return save._replace(successors=tuple(dict.fromkeys(keys))[:UNUSED_MAX_COUNT])
 
 
 def same_change(one: Save | Marker, other: Save | Marker) -> bool:

@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from decimal import Decimal
 from functools import partial
+from hashlib import blake2b
 from unittest.mock import patch
 
 import flask
@@ -24,6 +25,7 @@ from django.test import override_settings
 from starlette.middleware.sessions import Session as StarletteSession
 
 import dynafast
+from dynafast._ext.codec import dumps, loads
 from dynafast.sessions import Sessions, ids, starlette
 from dynafast.sessions.django import SessionStore
 from dynafast.sessions.flask import SessionInterface
@@ -384,6 +386,7 @@ def test_a_login_keeps_the_id_only_if_nothing_else_changes(login_site, fresh, st
     first = login_site.visit(None, lambda session: [log_in(session, fresh=fresh), session.update(doubt=["code"])])
     second = login_site.visit(first.cookie, lambda session: [step(session) for step in steps])
     assert (second.status, second.cookie not in (None, first.cookie)) == (200, changes_id)
+    login_site.visit(second.cookie, everything)
     assert (login_site.visit(first.cookie, everything).shown == {}) == changes_id
 
 
@@ -399,8 +402,62 @@ def test_a_login_from_the_remember_cookie_changes_the_id(login_site):
 def test_a_site_that_logs_in_with_every_request_keeps_the_cart_over_a_change_of_id(login_site):
     old = login_site.visit(None, log_in).cookie
     new = login_site.visit(old, lambda session: [log_in(session), session.update(cart="milk")]).cookie
-    assert login_site.visit(old, log_in)[:3] == (200, None, None), "a parallel request must not replace the cookie"
     assert login_site.visit(new, everything).shown["cart"] == "milk"
+    assert login_site.visit(old, log_in)[:3] == (200, None, None), "a parallel request must not replace the cookie"
+
+
+def logged_in_twice(site):
+    """Return the ids from before and after a second factor. The new one is unused."""
+    old = site.visit(None, lambda session: [log_in(session), session.update(cart="milk")]).cookie
+    return old, site.visit(old, lambda session: [log_in(session), add_factor(session)]).cookie
+
+
+def test_the_old_id_of_a_repeated_login_keeps_its_old_data_until_the_new_one_is_used(login_site):
+    old, new = logged_in_twice(login_site)
+    login_site.store(old, language="fr")
+    assert login_site.visit(old, everything).shown.keys() & {"cart", "factor"} == {"cart"}
+    assert login_site.visit(new, everything).shown.keys() >= {"cart", "factor"}
+    assert login_site.visit(old, everything).shown == {}
+
+
+@pytest.mark.parametrize("leaving", [0, 1], ids=["old", "new"])
+@pytest.mark.parametrize("way", ["page", "library"])
+def test_a_logout_with_either_id_of_a_repeated_login_ends_both(login_site, client, leaving, way):
+    ids, sessions = logged_in_twice(login_site), Sessions(client)
+    if way == "page":
+        login_site.visit(ids[leaving], lambda _: flask_login.logout_user())
+    else:
+        sessions.end(sessions.load(ids[leaving]))
+    assert [sessions.load(id).data for id in ids] == [None, None]
+
+
+def test_a_new_id_that_an_earlier_release_has_saved_ends_the_old_one(login_site, client):
+    old, new = logged_in_twice(login_site)
+    key = "web-session/" + blake2b(new.encode(), digest_size=16).hexdigest()
+    found = client.get(key)
+    client.put(key, dumps(loads(found.value)[:8]), context=found.context, ttl=60)
+    assert login_site.visit(old, everything).shown == {}
+    assert "factor" in login_site.visit(new, everything).shown
+
+
+@pytest.mark.parametrize("change", [lambda session: session.regenerate(), lambda session: session.update(account=2)])
+def test_any_other_change_of_id_beside_a_repeated_login_ends_the_old_one_at_once(login_site, change):
+    old = login_site.visit(None, lambda session: [log_in(session), session.update(account=1)]).cookie
+    login_site.visit(old, lambda session: [log_in(session), change(session)])
+    assert login_site.visit(old, everything).shown == {}
+
+
+@pytest.mark.parametrize("is_logout", [False, True])
+def test_deleting_the_old_key_of_a_repeated_login_in_django_is_no_logout(cluster, is_logout):
+    with sites.django_site(addresses=cluster.addresses) as site:
+        old = site.store(None, _auth_user_id="7").cookie
+        new = site.visit(old, lambda session: [session.__setitem__("_auth_user_id", "7"), add_factor(session)]).cookie
+        if is_logout:
+            SessionStore(old).flush()
+        else:
+            SessionStore(old).delete()
+        assert site.visit(old, everything).shown == {}
+        assert (site.visit(new, everything).shown == {}) == is_logout
 
 
 def test_a_login_form_that_is_sent_twice_logs_in_twice(login_site):
@@ -449,6 +506,8 @@ def test_a_second_login_in_django_changes_the_key_if_it_changes_the_session(clus
         first = site.visit(None, log_in).cookie
         second = site.visit(first, lambda session: [actions[step](session) for step in steps.split()]).cookie
         assert keys_read == [second] * steps.count("key")
+        if changes_id:
+            assert site.visit(first, everything).shown == ({} if "cycle" in steps else {"_auth_user_id": "7"})
         assert ("factor" in site.visit(second, everything).shown) == ("factor" in steps)
         assert (second != first, site.visit(first, everything).shown == {}) == (changes_id, changes_id)
         assert site.store(second, cart="milk").cookie == second

@@ -31,8 +31,17 @@ def _only_if_found(mark: Function, self: Rules, session: Session, marker: Marker
     return mark(self, session if session.state is State.LIVE else Session(), marker)
 
 
-def _without_the_check(rotate: Function, *given: object) -> object:
-    return rotate(*given, logout=True)
+def _without_the_check(rotate: Function, *given: object, **named: object) -> object:
+    return rotate(*given, **named, logout=True)
+
+
+def _never_repeated(rotate: Function, *given: object, **named: object) -> object:
+    return rotate(*given, **named | {"repeated": False})
+
+
+def _as_loaded(_self: Rules, _id: str, session: Session, _save: Save) -> Steps[Session]:
+    yield from ()
+    return session
 
 
 def _ignoring_regions(miss_of: Function, found: object) -> object:
@@ -54,6 +63,11 @@ BUGS = {
     "new-id-escapes-logout": accepted("slow-page-beside-a-logout", around(Rules, "rotate", _without_the_check)),
     "marker-only-if-found": wrong("logout-on-the-side-that-lacks-the-session", around(Rules, "_mark", _only_if_found)),
     "logout-misses-new-id": wrong("logout-beside-a-new-id", instead(Rules, "_end_successors", skipped())),
+    "new-id-ignores-old-one": wrong("logout-with-a-hidden-old-id", instead(Rules, "_take_over", _as_loaded)),
+    "old-id-ignores-new-one": wrong("logout-with-a-hidden-new-id", instead(Rules, "_yield_to_successors", _as_loaded)),
+    "unused-id-outlives-marker": wrong(
+        "repeated-login-near-the-deadline", instead(rules, "_while_unused", lambda ttl_ms, _save: ttl_ms)
+    ),
     "short-marker-in-partition": wrong(
         "guest-leaves-during-a-partition", instead(Records, "sees_all_writes", skipped(True))
     ),
@@ -65,6 +79,7 @@ BUGS = {
     ),
     # The next bugs lose a login, or a change of a session.
     "save-ignores-siblings": accepted("slow-pages-beside-a-login", instead(Rules, "_marker", skipped())),
+    "repeated-login-ends-old-id": wrong("repeated-login-loses-its-response", around(Rules, "rotate", _never_repeated)),
     "old-id-starts-a-session": accepted("slow-pages-beside-a-login", instead(rules, "REPLACED_MS", 0)),
     "renewal-beats-change": wrong(
         "session-renewed-beside-a-change", instead(values, "_recency", lambda save: save.saved_ms)

@@ -34,6 +34,10 @@ class WebServer(Program):
         """Store *data* under a new id."""
         return self._run(lambda rules: rules.rotate(session or Session(), data, ttl_ms))
 
+    def log_in_again(self, data: bytes, session: Session) -> Session:
+        """Store *data* under a new id, as a repeated login does."""
+        return self._run(lambda rules: rules.rotate(session, data, HOUR_MS, repeated=True))
+
     def log_out(self, session: Session) -> Session:
         """End a session."""
         return self._run(lambda rules: rules.end(session, successors=True))
@@ -182,6 +186,48 @@ def logout_beside_a_new_id(shop: Shop) -> None:
     newest = shop.near.log_in(b"ada", shop.near.log_in(b"ada", session))
     shop.far.log_out(shop.far.load(session))
     shop.expect_data(newest, None)
+
+
+def repeated_login_loses_its_response(shop: Shop) -> None:
+    """The browser drops the response to a repeated login. The old id keeps its old data until a new one is used."""
+    old = shop.near.log_in(b"ada")
+    shop.near.log_in_again(b"ada, dropped", old)
+    shop.wait(11)
+    shop.expect_data(old, b"ada")
+    first, second = (shop.near.log_in_again(data, old) for data in (b"ada, tea", b"ada, jam"))
+    shop.expect(shop.far.load(first).data == b"ada, tea", "the session has its new data")
+    shop.expect_data(old, None)
+    shop.expect_data(second, b"ada, jam")
+
+
+def logout_with_a_hidden_old_id(shop: Shop) -> None:
+    """After a repeated login, the old id is logged out where its session is unknown. That ends the new id too."""
+    shop.divide()
+    old = shop.near.log_in(b"ada")
+    new = shop.near.log_in_again(b"ada, verified", old)
+    shop.far.log_out(shop.far.load(old))
+    shop.expect_data(new, None)
+
+
+def logout_with_a_hidden_new_id(shop: Shop) -> None:
+    """The first use of the id from a repeated login is a logout where its session is unknown. That ends the old id."""
+    old = shop.near.log_in(b"ada")
+    shop.divide()
+    new = shop.near.log_in_again(b"ada, verified", old)
+    shop.far.save(shop.far.load(old), b"ada, in French")
+    shop.far.log_out(shop.far.load(new))
+    shop.expect_data(old, None)
+
+
+def repeated_login_near_the_deadline(shop: Shop) -> None:
+    """An unused id expires with the old one, since the marker of a logout would not cover it. A used one lasts."""
+    shop.near.lifetime_ms = 20_000
+    old = shop.near.log_in(b"ada")
+    unused, used = (shop.far.log_in_again(data, old) for data in (b"unused", b"used"))
+    shop.far.load(used)
+    shop.wait(21)
+    shop.expect_data(unused, None)
+    shop.expect_data(used, b"used")
 
 
 def guest_leaves_during_a_partition(shop: Shop) -> None:

@@ -26,7 +26,7 @@ TABS = 2
 LIFETIME_MS = 86_400_000
 TTLS_MS = (LIFETIME_MS // 4, LIFETIME_MS // 2)  # no session expires during a run
 PAUSE_NS = 2000 * MS  # between two pages of a tab, at most
-PAGES = ("change", "change", "renew", "renew", "log in", "log out")
+PAGES = ("change", "change", "renew", "renew", "log in", "log in again", "log out")
 
 
 @dataclass(slots=True)
@@ -40,6 +40,7 @@ class Visitor:
         ended: those for which it was acknowledged.
         logouts: the ids for which a logout has begun.
         predecessors: for each id that a login has made, the id that it has replaced.
+        copies: the ids that a repeated login has made. The id that such a one has replaced lasts until it is used.
         deadlines_ms: until when a page could renew the session of each saved id.
     """
 
@@ -51,7 +52,16 @@ class Visitor:
     ended: set[str | None] = field(default_factory=set)
     logouts: set[str | None] = field(default_factory=set)
     predecessors: dict[str | None, str | None] = field(default_factory=dict)
+    copies: set[str | None] = field(default_factory=set)
     deadlines_ms: dict[str | None, int] = field(default_factory=dict)
+
+    def logged_out_by(self, id: str | None) -> set[str | None]:
+        """Return the ids that a logout with *id* must end: that one, and those from which it was copied."""
+        found = {id}
+        while id in self.copies:
+            id = self.predecessors[id]
+            found.add(id)
+        return found
 
     def must_keep(self, id: str) -> bool:
         """Whether an id must still name a session. That of a stand-in need not, since it yields to its original."""
@@ -110,17 +120,23 @@ class Visitors:
         visitor.data.add(data)
         loaded: Session = yield from server.calling(_running(lambda rules: rules.load(visitor.cookie)))
         yield Sleep(rng.randrange(1, PAUSE_NS // 2))
-        if page in ("log in", "log out"):
+        if page in ("log in", "log in again", "log out"):
             visitor.ending |= {loaded.id, loaded.id and original_id(loaded.id)}
         if page == "log out":
-            visitor.logouts.add(loaded.id)
+            visitor.logouts |= visitor.logged_out_by(loaded.id)
+            if loaded.id and (original := original_id(loaded.id)):
+                visitor.logouts |= visitor.logged_out_by(original)
             yield from server.calling(_running(lambda rules: rules.end(loaded, successors=True)))
-            visitor.ended.add(loaded.id)
+            visitor.ended |= visitor.logged_out_by(loaded.id)
             visitor.cookie = None
             return
-        if page == "log in":
-            saved = yield from server.calling(_running(lambda rules: rules.rotate(loaded, data, ttl_ms)))
-            visitor.ended.add(loaded.id)
+        if page in ("log in", "log in again"):
+            rotate = partial(Rules.rotate, session=loaded, data=data, ttl_ms=ttl_ms, repeated=page == "log in again")
+            saved = yield from server.calling(_running(rotate))
+            if page == "log in":
+                visitor.ended.add(loaded.id)
+            else:
+                visitor.copies.add(saved.id)
             visitor.predecessors[saved.id] = loaded.id
         else:
             data = data if page == "change" else loaded.data or data
