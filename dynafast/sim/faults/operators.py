@@ -184,7 +184,8 @@ def remove(sim: SimulatedCluster, rng: Random) -> str:
     def done(answer: list[Any] | None) -> None:
         outcome = told(answer)
         sim.world.trace(f"remove {host.name} {outcome}")
-        if outcome == "ok":
+        # A name is ambiguous only if its node has gone, and another has joined its host since.
+        if outcome in ("ok", "name-taken"):
             sim.forget(host)
             sim.end_change(host)
             if back_ns is not None:

@@ -83,7 +83,7 @@ def _remove(sim: SimulatedCluster, rng: Random, dead: list[Host], count: int) ->
 
     def done(response: list[Any] | None) -> None:
         sim.world.trace(f"remove {dead[count].name} {told(response)}")
-        if told(response) in ("ok", "unknown-node"):
+        if told(response) in ("ok", "unknown-node", "name-taken"):
             _remove(sim, rng, dead, count + 1)
         else:
             sim.world.after(AGAIN_NS, _remove, sim, rng, dead, count)
