@@ -5,8 +5,8 @@ reads each partition from R replicas and merges what they have, as a get does. U
 that the root of their Merkle tree equals this node's (SAME). Otherwise they list what they have (LIST).
 
 So a scan sees every key that a quorum had acknowledged before it began. A key that exists throughout the scan is listed
-exactly once, whichever nodes serve it meanwhile. A scan that lists atomic keys reads a majority, whatever R is. A scan
-is background work: `Admission` limits it.
+exactly once, whichever nodes serve it meanwhile. A scan that lists atomic keys reads enough replicas to meet every
+majority, whatever R is. A scan is background work: `Admission` limits it.
 
 Items are listed only on request. If a key's items are not wanted, a scan reads one page of them and skips the rest.
 
