@@ -437,7 +437,8 @@ cdef class Core:
         if self.ring is not None and address in self.ring.dead:
             return True
         self.suspect, self.ring_stale = address, True
-        self.refresh()
+        if not _ask_witness_for_ring(self, self.links[address]):
+            self.refresh()
         return False
 
     cdef bint has_replica(self, bytes key, besides) except -1:

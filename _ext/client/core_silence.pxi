@@ -72,7 +72,8 @@ cdef bint _has_witness(Core core, Link link, bytes key, double now) except -1:
             if now - silence.witness_at <= prompt_s:
                 return False
             last.link.recall(last)
-            address = core.choose(key, (link.address, last.link.address), False)
+            address = core.choose(key, (link.address, last.link.address, *_unresponsive(core, silence.since)), False)
+            address = address or core.choose(key, (link.address, last.link.address), False)
     address = address or core.choose(key, (link.address,), False)
     if address is not None:
         other = core.link(address)
@@ -80,3 +81,36 @@ cdef bint _has_witness(Core core, Link link, bytes key, double now) except -1:
         if other.state == OPEN:
             core.write(other)
     return False
+
+
+cdef list _unresponsive(Core core, double since):
+    """Return the addresses of the nodes that owe a response, and have sent nothing *since* a time.
+
+    In a split, all of a key's replicas may be among them.
+    """
+    cdef Link link
+    cdef list addresses = []
+    for link in core.links.values():
+        if link.state != OPEN or (link.handed and link.heard_at < since):
+            addresses.append(link.address)
+    return addresses
+
+
+cdef bint _ask_witness_for_ring(Core core, Link link) except -1:
+    """Read the ring from the witness of a silent *link*. Return False if it has none that is still connected.
+
+    Any other node may be on the far side of a split too, and would keep the client waiting.
+    """
+    cdef Ticket witness = None if link.silence is None else link.silence.witness
+    cdef double now = core.now()
+    if witness is None or witness.link.state != OPEN or witness.link.silent:
+        return False
+    if now - core.ring_asked_at < RING_PAUSE_S:
+        return True
+    if core.ring_ticket is not None:
+        if core.ring_ticket.link is witness.link or core.ring_ticket.link.heard_at > core.ring_asked_at:
+            return False
+        core.ring_ticket.link.recall(core.ring_ticket)
+    core.ring_asked_at = now
+    core.ring_ticket = core.send(witness.link.address, Request(Op.RING, (None,)), now + RING_TIMEOUT_S, None)
+    return True

@@ -103,6 +103,7 @@ cdef class Exchange(Steps):
     cdef str address                # of the node that is asked
     cdef object failure             # of the last try
     cdef object unknown             # the failure of the first try whose outcome is unknown
+    cdef double unavailable_since   # since when nodes have lacked the quorum; 0: they have not
     cdef bint sloppy_range          # the request is a RANGE that may become a SLOPPY_RANGE
     cdef bint may_degrade
     cdef Degradation degradation    # once a node has refused a request that may degrade
@@ -113,7 +114,9 @@ cdef class Exchange(Steps):
     cdef int pause(self) except -1
     cdef bint ask(self) except -1
     cdef bint waits(self) except -1
-    cdef int leave_silent(self) except -1
+    cdef int watch(self, Ticket ticket, double now) except -1
+    cdef int leave_silent(self, double now) except -1
+    cdef int hedge_silent(self) except -1
     cdef int end_race(self) except -1
     cdef bint note_loser(self, Ticket ticket) except -1
     cdef bint rests(self) except -1

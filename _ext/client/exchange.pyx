@@ -5,6 +5,9 @@ asked. The outcome is unknown after ``timeout`` and ``uncertain``, and when a co
 the request was handed over. Then a write is sent again, marked as a repeat, until its time is over. The nodes recognise
 the write by its write id, and it takes effect once (docs/reference/protocol.md, section 9).
 
+No request waits for the other side of a split that the nodes have noticed. It leaves a node that is silent and that its
+peers suspect. And it ends once the nodes within reach have lacked its quorum for `QUORUM_WAIT_S`, even as uncertain.
+
 An `Exchange` has three parts: a `Choice` picks the nodes, a `Race` hedges the request, and a `Degradation` lowers the
 quorums that no node can reach.
 
@@ -33,7 +36,7 @@ cimport cython
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.core cimport listen, note_latency, quiet_s
 from dynafast._ext.client.hedging cimport OVERDRAFT
-from dynafast._ext.client.link cimport Ticket
+from dynafast._ext.client.link cimport OPEN, Ticket
 from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Response, Done, Receipted, Written
 from dynafast._ext.clock cimport time_to_ms
 
@@ -45,6 +48,11 @@ UNAVAILABLE_ROUNDS = 4  # and when they lack a quorum: while a seat changes hand
 PAUSES_S = Backoff(0.05, 0.5)  # between two rounds
 RESTS_S = Backoff(0.1, 1.0)  # after each refusal as `overloaded` that the budget does not cover
 
+# A retry may be the only way to learn an outcome, so it uses all of this time. Other requests have few rounds.
+QUORUM_WAIT_S = 1.0
+
+# A long poll may be quiet for so long before its node gets a PING. So may a new connection to a distant node.
+cdef double LONG_QUIET_S = 0.5
 cdef double LATE_S = 0.1  # a response that takes longer may come from a sick node
 cdef int _RANGE = Op.RANGE
 cdef double _FOREVER = float("inf")
@@ -252,10 +260,11 @@ cdef class Exchange(Steps):
             core.hedging.count(now)
         if self.sloppy_range and self.request.preferred is None and not core.has_replica(self.key, choice.tried):
             allow_fallbacks(self.request)
-        if self.may_degrade and self.effect:
-            core.confirm(address)       # the last node cannot retry a write that a dead connection has made uncertain
+        # A dead connection makes a write uncertain. Neither the last node nor the small side of a split can retry it.
+        if self.effect and (self.may_degrade or (core.ring is not None and address in core.ring.dead)):
+            core.confirm(address)
         self.ticket = core.send(address, self.request, self.deadline, self.owner)
-        self.listen_at = now + quiet_s((<Ticket>self.ticket).link) if _may_leave(self) else _FOREVER
+        self.listen_at = now + quiet_s((<Ticket>self.ticket).link) if choice.only is None else _FOREVER
         return True
 
     cdef bint waits(self) except -1:
@@ -270,9 +279,9 @@ cdef class Exchange(Steps):
         if ticket.is_settled():         # only the hedge of a write is still awaited
             ticket = self.race.hedge
         if now >= self.listen_at:
-            self.listen_at = listen(self.core, ticket.link, self.key, self.asked_at, now)
+            self.watch(ticket, now)
         if ticket.link.silent and self.listen_at != _FOREVER:
-            self.leave_silent()
+            self.leave_silent(now)
         if now >= self.look_at:
             self.core.examine(ticket, self.patience_s)
             self.look_at = now + self.patience_s
@@ -284,14 +293,36 @@ cdef class Exchange(Steps):
         self.until = min(self.look_at, self.listen_at, self.hedge_at, self.deadline)
         return not self.is_settled() and now < self.deadline
 
-    cdef int leave_silent(self) except -1:
-        """Hedge a request whose node is silent. If it has not been sent yet, it becomes a first attempt elsewhere."""
-        cdef Ticket ticket = self.ticket
-        cdef str address
+    cdef int watch(self, Ticket ticket, double now) except -1:
+        """Find out whether the node of *ticket* is silent. If it is, do the same for the node of the hedge."""
+        cdef Core core = self.core
+        cdef Ticket hedge = None if self.race is None else self.race.hedge
+        cdef double since = self.asked_at
+        if not _may_hedge(self) and (core.ring is None or ticket.link.address not in core.ring.dead):
+            since = max(since, ticket.link.heard_at) + LONG_QUIET_S
+        self.listen_at = listen(core, ticket.link, self.key, since, now)
+        if ticket.link.silent and hedge is not None and not hedge.is_settled():
+            self.listen_at = min(self.listen_at, listen(core, hedge.link, self.key, since, now))
+        return 0
+
+    cdef int leave_silent(self, double now) except -1:
+        """Hedge a request whose node is silent. Give up on the node of the last copy once its peers have done so."""
+        cdef Ticket last = self.ticket
+        if self.race is None and _may_hedge(self):
+            self.hedge_silent()
         if self.race is not None:
             self.race.for_silence = True
+            last = self.race.hedge
+        if last.is_settled() or (last.link.state != OPEN and now - last.link.since < LONG_QUIET_S):
             return 0
-        address = self.choice.instead_of(self.address)
+        if self.core.is_deserted(last.link.address):
+            self.core.lost(last.link, "it is silent, and the other nodes cannot reach it")
+        return 0
+
+    cdef int hedge_silent(self) except -1:
+        """Send the request to another node too. If it has not been sent yet, it becomes a first attempt there."""
+        cdef Ticket ticket = self.ticket
+        cdef str address = self.choice.instead_of(self.address)
         if address is None:
             return 0
         self.hedge_at = _FOREVER
@@ -357,7 +388,7 @@ cdef class Exchange(Steps):
                     _check_stamp(self, ticket.response)
                 if self.hedgeable:
                     self.core.hedging.responded(self.address, took_s)
-                if self.listen_at != _FOREVER and took_s > 0:
+                if self.listen_at != _FOREVER and took_s > 0 and _may_hedge(self):
                     note_latency(ticket.link, took_s)
                 if took_s > LATE_S and self.key is not None:
                     self.core.doubt(self.address, ticket.link.heard_at)
@@ -391,6 +422,10 @@ cdef class Exchange(Steps):
             self.choice.tried.remove(self.address)
         elif said.then is Next.GIVE_UP:
             raise error if is_listed_refusal(self.request, error) else _outcome(self, error)
+        if said.then is Next.WAIT:
+            self.unavailable_since = 0
+        elif is_unavailable(error) and not self.unavailable_since:
+            self.unavailable_since = self.core.now()
         self.choice.refusals += 1
         self.core.refused(self.address, error)
         if self.may_degrade:
@@ -424,9 +459,11 @@ cdef class Exchange(Steps):
         """Return the seconds to pause before all nodes are asked again; negative: give up."""
         cdef object failure = self.failure
         cdef bint passing = self.unknown is not None
-        cdef double pause_s
+        cdef double pause_s, until = self.deadline
         if failure is None or self.core.closed:
             return -1
+        if self.unavailable_since and is_unavailable(failure):
+            until = min(until, self.unavailable_since + QUORUM_WAIT_S)
         if isinstance(failure, NotReachedError):
             passing = passing or self.choice.rounds < UNREACHED_ROUNDS - 1
         elif is_unavailable(failure):
@@ -440,7 +477,7 @@ cdef class Exchange(Steps):
         if not passing:
             return -1
         pause_s = max(PAUSES_S.pause(self.choice.rounds) * self.core.random.uniform(0.75, 1.25), _retry_after_s(self))
-        return pause_s if self.core.now() + pause_s < self.deadline else -1
+        return pause_s if self.core.now() + pause_s < until else -1
 
 
 cdef class Batch(Steps):
@@ -515,7 +552,7 @@ def advance(steps):
     return result
 
 
-cdef inline bint _may_leave(Exchange exchange) noexcept:
+cdef inline bint _may_hedge(Exchange exchange) noexcept:
     """Whether the request is about one key, so that another node can take it if the first one is silent."""
     cdef int op = exchange.request.op
     if exchange.key is None or exchange.choice.only is not None:

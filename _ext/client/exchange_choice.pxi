@@ -29,7 +29,9 @@ cdef class Choice:
 
     cdef str next(self, failure, bint hedgeable):
         """Return the address of the node to ask next, or None. *hedgeable*: it is the first try of a read."""
-        return self.pick(failure, hedgeable, poor=not is_unavailable(failure))
+        # If the nodes that respond may lack a quorum, dialling each dead one in turn would only delay the error.
+        cdef bint may_be_split = is_unavailable(failure) or (self.request.repeat and self.refusals > 0)
+        return self.pick(failure, hedgeable, poor=not may_be_split)
 
     cdef str next_with_quorum(self, failure):
         """Return the address of a node that may have the quorum which others have lacked, or None."""

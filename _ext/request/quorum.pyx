@@ -366,6 +366,8 @@ cdef class Quorum(NodeOperation):
                 return self.conclude()
             if self.hopeless():
                 return self.give_up()
+            if _awaits_suspected(self) and self.needs_suspected():
+                return self.send_away()
         if self.replied and not self.waits():
             return self.settle()
         return 0
@@ -544,6 +546,15 @@ cdef int _enter_keepers(Quorum quorum) except -1:
         if (<Peer>holders[i]).remote and masks[i] & quorum.scope:
             quorum.enter(holders[i], masks[i], target=-1)
     return 0
+
+
+cdef inline bint _awaits_suspected(Quorum quorum) noexcept:
+    """Whether a node has come under suspicion since it was asked."""
+    cdef int i
+    for i in range(quorum.count):
+        if quorum.slots[i].state == ASKED and (<Peer>quorum.slots[i].peer).suspected:
+            return True
+    return False
 
 
 cdef bint _has_remote_vote(Quorum quorum, bint pending, bint synced) noexcept:

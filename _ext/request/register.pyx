@@ -40,6 +40,9 @@ cdef enum:
     HEDGE_FACTOR = 2                # or this many times their usual latency
     PATIENCE_NS = 40_000_000        # it then waits at least this long for all of them before it joins an agreement
 
+# A relayed change that cannot be retried waits so long for a suspected node, which may only be frozen.
+LAST_CHANCE_MS = 1500
+
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
 cdef tuple _LISTED_REFUSALS = ("conflict", "fenced", "not-a-number")    # these hold for all copies of a change
@@ -390,5 +393,14 @@ cdef class ChangeRelay(Forward):
         return self.next()
 
     cdef int suspected(self, Peer who) except -1:
-        """Give up on a silent node, unless this is a change without a timestamp, which nobody could retry."""
-        return self.gone(who) if self.change.sent or not self.change.name else 0
+        """Give up on a silent node. Nobody could retry a change without a timestamp, so that waits a little longer."""
+        if self.change.sent or not self.change.name:
+            return self.gone(who)
+        if who is self.asked:
+            self.table.pending.remind(self, self.table.now_ns + LAST_CHANCE_MS * 1_000_000)
+        return 0
+
+    cdef int expired(self) except -1:
+        if self.table.now_ns + BUCKET_NS < self.deadline_ns:
+            return self.gone(self.asked) if self.asked.suspected else 0
+        return Forward.expired(self)

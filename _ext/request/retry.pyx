@@ -1,9 +1,9 @@
 """Writes that start later: those that must wait, and those that first ask other replicas about their key."""
 
-from dynafast.errors import RequestError, UnavailableError
+from dynafast.errors import RequestError, StoreError, UnavailableError
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.data.record cimport Record
+from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.counting cimport overlapping
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.quorum cimport Quorum
@@ -56,7 +56,8 @@ cdef class Inquiry(Get):
 
     A retry needs so many seats that one of them has whatever a write quorum has acknowledged, such as a put that
     replaced an earlier copy. With too few it is refused, because it could bring back what was deleted. So is a touch
-    that looks for its value. Any other write asks as many seats as it writes to, and continues even with fewer.
+    that looks for its value. Any other write asks as many seats as it writes to, and continues even with fewer. So does
+    a retry whose first attempt is in this node's record, since it only sends that record to more nodes.
 
     GC may have collected a record that was read in an earlier epoch, so the write then asks again. That time it does
     without the replicas that still lag, since one with a full disk cannot adopt the epoch.
@@ -127,8 +128,25 @@ cdef int inquire(RequestTable table, WriteRequest write) except -1:
         inquiry.start(table, write.conn, write.id, write.key, write.position, need, primaries=0, strict=True)
         inquiry.begin(write.options.deadline_ns, None)
     except RequestError as error:
-        if isinstance(error, UnavailableError) and not inquiry.insists:
+        if isinstance(error, UnavailableError) and (not inquiry.insists or _finds_first_attempt(inquiry, table)):
             inquiry.resume(by_quorum=False)
         else:
             write.conn.fail(write.id, error.code, str(error), error.details)
     return 0
+
+
+cdef bint _finds_first_attempt(Inquiry inquiry, RequestTable table) except -1:
+    """Whether this node has the write of a retry already. If so, its record becomes what the inquiry has found."""
+    cdef WriteRequest write = inquiry.write
+    cdef Record own
+    cdef Local local
+    if not table.ranks_once or write.options.touch:
+        return False
+    try:
+        own = table.peek(object_key_of(write.position, write.key), &local)
+    except StoreError:
+        return False
+    if own is None or own.find_write(write.write_id) == NULL:
+        return False
+    inquiry.found = own
+    return True

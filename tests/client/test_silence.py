@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.errors import OverloadedError, RefusedError, WriteUncertainError
+from dynafast.errors import OverloadedError, RefusedError, UnavailableError, WriteUncertainError
 from tests.client.fake import CHANGE, GET, PING, PUT, Fail, Twist
 from tests.client.world import Door, World, asked
 
@@ -121,6 +121,40 @@ def test_an_update_leaves_its_node_only_once_the_other_nodes_suspect_it(world):
         world.later(lambda node=node: node.dead.add(world.addresses[0]), 0.7)
     assert 0.7 < took_s(world, lambda: world.update(lambda _: b"v", b"new")) < 1.2
     assert took_s(world, lambda: world.update(lambda _: b"w", b"new")) < 0.01
+
+
+def lack_quorum(world, *numbers):
+    for number in numbers:
+        world[number].rule = lambda item: Fail("unavailable") if item[0] in (GET, PUT, CHANGE) else None
+
+
+@pytest.mark.parametrize(
+    ("call", "error"), [(World.get, UnavailableError), (World.put, WriteUncertainError), (change, WriteUncertainError)]
+)
+def test_a_call_ends_soon_after_the_nodes_have_noticed_a_split(world, call, error):
+    freeze(world, 0, 1)
+    lack_quorum(world, 2)
+    world.later(lambda: world[2].dead.update(world.addresses[:2]), 0.8)
+    started = world.now
+    with pytest.raises(error):
+        call(world)
+    assert 0.8 < world.now - started < 2.8
+
+
+@pytest.mark.parametrize(("code", "seconds"), [("unavailable", 0.5), ("starting", 3), ("no-seat", 3)])
+def test_a_retry_outlasts_a_moment_without_a_quorum_and_nodes_that_ask_it_to_wait(world, code, seconds):
+    twists = [Twist.CLOSE]
+    until = world.now + seconds
+    for node in world.nodes.values():
+        node.rule = lambda item: (
+            (twists.pop() if twists else Fail(code)) if item[0] == PUT and world.now < until else None
+        )
+    assert took_s(world, world.put) >= seconds
+
+
+def test_a_write_waits_for_a_cluster_that_is_frozen_as_a_whole(world):
+    delay(world, 2, 2, 2)
+    assert took_s(world, world.put) >= 2
 
 
 def test_a_refused_hedge_leaves_the_outcome_to_the_first_copy(world):

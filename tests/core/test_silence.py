@@ -53,6 +53,22 @@ def test_a_replica_keeps_a_retry_and_sends_the_client_of_a_relayed_write_away():
     assert took_ms(cluster, lambda: client.ask(Op.PUT, KEY, b"w", None, bytes(16), options)[0], Op.WRITTEN) <= 50
 
 
+@pytest.mark.parametrize("overwrite", [False, True])
+@pytest.mark.parametrize("has_arrived", [False, True])
+def test_the_last_replica_takes_a_retry_only_if_it_has_the_first_attempt(has_arrived, overwrite):
+    cluster = settled(4)
+    home, second, last = holders(cluster, KEY)
+    options = {"time": home.node.coordinator.time, "overwrite": overwrite}
+    if has_arrived:
+        assert pipe(home).ask(Op.PUT, KEY, b"v", None, ID, options | {"w": 3})[0] == Op.WRITTEN
+    for member in (home, second):
+        pause(cluster, member)
+    run_ms(cluster, 1_500)
+    response = pipe(last).ask(Op.PUT, KEY, b"v", None, ID, options | {"repeat": True})
+    assert response[0] == (Op.WRITTEN if has_arrived else Op.ERROR)
+    assert values(pipe(last).ask(Op.GET, KEY, {})) == [b"v"] * has_arrived
+
+
 def test_a_retry_is_not_relayed_to_the_home():
     cluster = settled(3)
     home, second, _ = holders(cluster, KEY)
@@ -71,6 +87,19 @@ def test_a_relayed_change_is_retried_at_the_next_replica_and_takes_effect_once()
     resume(cluster, first)
     run_ms(cluster, 500)
     assert client.ask(Op.CHANGE, KEY, "get", None, None, {})[2][0] == b"1"
+
+
+@pytest.mark.parametrize(("frozen_ms", "op"), [(1_800, Op.OK), (3_000, Op.ERROR)])
+def test_a_relayed_change_without_a_timestamp_outlasts_only_a_short_freeze(frozen_ms, op):
+    cluster = settled(5)
+    first = holders(cluster, ATOMIC_PREFIX + KEY)[0]
+    client = pipe(outsiders(cluster, ATOMIC_PREFIX + KEY)[0])
+    pause(cluster, first)
+    client.send([Op.CHANGE, 1, KEY, "add", 1, ID, {"timeout": 10_000}])
+    run_ms(cluster, frozen_ms)
+    resume(cluster, first)
+    run_ms(cluster, 500)
+    assert [answer[0] for answer in client.answers()] == [op]
 
 
 def test_an_update_waits_for_a_silent_home():

@@ -59,7 +59,7 @@ class Handover(BackgroundTask):
         self._claims: dict[int, int] = {}  # partition -> since when
         self._new: dict[int, int] = {}  # likewise
         self._unopposed: set[int] = set()  # the claims in the HOME requests in flight to which nobody has objected
-        self._awaited = 0  # responses to those requests
+        self._awaited: set[Peer] = set()  # who has yet to respond to those requests; a new set each time
         self._started_ns: int | None = None
 
     def ops(self) -> Ops:
@@ -86,6 +86,8 @@ class Handover(BackgroundTask):
                 self._enter(partition, Tenure.CLAIMED)
         self._homes.lease_ns = now_ns + LEASE_NS
         self._follow_view()
+        if self._awaited:
+            self._skip_unreachable()
         if self._claims:
             self._grant(_overdue(self._claims, now_ns))
             # A node that has just started may have no connection to the present home yet.
@@ -142,19 +144,27 @@ class Handover(BackgroundTask):
             return
         peers = [peer for peer in self.cluster.local_view.peers if peer.usable and not peer.me]
         claims = sorted(self._claims)
-        self._unopposed, self._awaited = set(claims), len(peers)
+        self._unopposed = set(claims)
+        self._awaited = awaited = set(peers)
         for peer in peers:
-            self.runner.call(peer, Op.HOME, [claims], PATIENCE_NS // 1_000_000, partial(self._hear, peer))
+            self.runner.call(peer, Op.HOME, [claims], PATIENCE_NS // 1_000_000, partial(self._hear, awaited, peer))
         if not peers:
             self._grant(set(claims))
 
-    def _hear(self, peer: Peer, objections: Any, _error: DynafastError | None) -> None:
+    def _skip_unreachable(self) -> None:
+        """Stop waiting for the members that have become unreachable since they were asked."""
+        for peer in [peer for peer in self._awaited if not peer.usable]:
+            self._hear(self._awaited, peer, None, None)
+
+    def _hear(self, awaited: set[Peer], peer: Peer, objections: Any, _error: DynafastError | None) -> None:
+        if peer not in awaited:
+            return
         if _are_partitions(objections):
             self._unopposed.difference_update(objections)
         elif peer.usable:
             self._unopposed.clear()
-        self._awaited -= 1
-        if not self._awaited:
+        awaited.remove(peer)
+        if not awaited:
             self._grant(set(self._unopposed))
 
     def _respond(self, connection: Connection, id: int, fields: list[Any]) -> None:
