@@ -35,7 +35,7 @@ _TRACED: dict[str, tuple[tuple[type, ...], str]] = {
         "get put delete update touch get_many put_many delete_many scan pages scan_items",
     ),
     "atomic.": ((Atomic, AsyncAtomic), "get get_many put delete update increment expire lock scan items scan_items"),
-    "counter.": ((Counter, AsyncCounter), "add value reset"),
+    "counter.": ((Counter, AsyncCounter), "add add_and_get value reset"),
     "map.": ((maps.SortedMap, async_maps.AsyncSortedMap), f"{_MAP_METHODS} touch renew"),
     "atomic.map.": ((maps.AtomicSortedMap, async_maps.AsyncAtomicSortedMap), f"{_MAP_METHODS} increment expire renew"),
 }

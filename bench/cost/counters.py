@@ -106,11 +106,10 @@ def timed_folds() -> Iterator[list[float]]:
     """Yield a list that gets the milliseconds which each call spends on folding."""
     times: list[float] = []
 
-    def timed(call: Call, view: View, read_s: float) -> CounterSteps[bool]:
+    def timed(call: Call, view: View, read_s: float) -> CounterSteps[None]:
         began = time.monotonic()
-        has_sealed = yield from fold_if_due(call, view, read_s)
+        yield from fold_if_due(call, view, read_s)
         times.append(1000 * (time.monotonic() - began))
-        return has_sealed
 
     with patch.object(calls, "fold_if_due", timed):
         yield times

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 
 from dynafast.client.counters import calls
-from dynafast.client.counters.layout import NEVER, CounterWindow, window_id
+from dynafast.client.counters.layout import CounterWindow, window_id
 from dynafast.client.counters.requests import View
 from dynafast.copies.jobs import Job, of_target
 from dynafast.copies.pipeline import retried
@@ -33,7 +33,7 @@ class ImportedCounters:
             if view is not None and id != view.window.id:
                 self._counts[view.window.id], view = view.value(), None
             if id is not None:
-                view = view or View(CounterWindow.of(id), time=NEVER)
+                view = view or View(CounterWindow.of(id))
                 name = state.stored_key[len(view.window.series.items.head) :]
                 with suppress(RefusedError):  # a malformed item, which the comparison will report
                     view.take(name, [version.value for version in state.versions], None)

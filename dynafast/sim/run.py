@@ -21,7 +21,7 @@ from dynafast.core.gc.by_page import PageCollection
 from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
 from dynafast.sim.bugs.patches import nothing
-from dynafast.sim.checks import derived, excuses, invariants
+from dynafast.sim.checks import derived, excuses, invariants, waiting
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.tolerance import ToleranceWatch
@@ -382,6 +382,7 @@ def simulate(
                 for run in runs:
                     next(run, None)
                 phase()
+            waiting.check_drawn_split(sim)
     except ViolationError as violation:
         return sim.result(violation)
     except Exception as error:  # noqa: BLE001 - whatever the core raises is a bug, found by this seed

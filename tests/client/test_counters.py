@@ -10,7 +10,7 @@ from decimal import Decimal
 import anyio
 import pytest
 
-from dynafast import BadRequestError, RefusedError, TooLargeError
+from dynafast import BadRequestError, RefusedError, TooLargeError, WriteUncertainError
 from dynafast.client.counters import memory
 from dynafast.testing import Cluster
 from tests.client.loops import both_backends, run
@@ -51,6 +51,28 @@ def test_a_counter_adds_subtracts_and_is_reset(cluster, client, key, window):
     assert counter.value() == 2
     counter.reset(to=100)
     assert (counter.value(), client.get(key).found) == (100, False)
+
+
+@pytest.mark.parametrize("window", [None, YEARS])
+def test_add_and_get_returns_the_count_with_its_increment(cluster, client, key, window):
+    counter = client.counter(key, window=window)
+    assert [counter.add_and_get(), counter.add_and_get(-4)] == [1, -3]
+    with cluster.client() as other:
+        assert other.counter(key, window=window).add_and_get(10, r=1, w=1) == 7
+        other.counter(key, window=window).reset(to=100)
+    assert [counter.add_and_get(), counter.add_and_get(0), counter.value()] == [101] * 3
+
+
+def test_a_failed_read_does_not_pass_for_a_refused_increment(client, key):
+    with pytest.raises(WriteUncertainError, match="has been counted"):
+        client.counter(key).add_and_get(r=8)
+    assert client.counter(key).value() == 1
+
+
+def test_threads_that_share_a_put_get_different_counts(client, key):
+    counter = client.counter(key, window=YEARS)
+    with ThreadPoolExecutor(16) as pool:
+        assert sorted(pool.map(lambda _: counter.add_and_get(), range(200))) == list(range(1, 201))
 
 
 def test_each_length_of_window_is_a_counter_of_its_own(client, key):
@@ -154,7 +176,7 @@ def test_ended_lanes_are_folded_and_deleted(client, key):
 
 @pytest.mark.parametrize("amount", [1.0, "1", b"1", None, True, Decimal(1), 2**63, -(2**63) - 1])
 def test_an_amount_must_be_an_integer_of_64_bits(client, key, amount):
-    for change in (client.counter(key).add, client.counter(key).reset):
+    for change in (client.counter(key).add, client.counter(key).add_and_get, client.counter(key).reset):
         with pytest.raises(BadRequestError if type(amount) is int else TypeError, match="must be an integer"):
             change(amount)
     assert names(client, key) == []
@@ -182,7 +204,7 @@ def test_other_bad_arguments_are_refused(client, key):
 
 
 @pytest.mark.parametrize("item", [b"milk", b"", b"\0\0\0\1", b"\xff"])
-@pytest.mark.parametrize("method", ["add", "value", "reset"])
+@pytest.mark.parametrize("method", ["add", "add_and_get", "value", "reset"])
 def test_a_key_with_other_items_is_refused(client, key, item, method):
     client.sorted_map(key).put(item, "2")
     with pytest.raises(RefusedError, match="no part of a counter: choose another key") as refused:

@@ -3,6 +3,7 @@
 import threading
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
@@ -95,9 +96,7 @@ def test_five_nodes_that_split_die_and_heal_count_each_increment_once():
 
 def test_the_guide_s_limiter_allows_its_limit_on_each_side():
     def is_allowed(client):
-        tries = client.counter("login/ada", window=3650 * 86_400)
-        tries.add()
-        return tries.value() <= 5
+        return client.counter("login/ada", window=3650 * 86_400).add_and_get() <= 5
 
     with Cluster(3, partitions=8, network_faults=True) as cluster:
         cluster.split(cluster.nodes[0])
@@ -113,6 +112,24 @@ def test_the_guide_s_limiter_allows_its_limit_on_each_side():
             cluster.heal()
             cluster.wait_until_clean()
             assert (big.counter("login/ada", window=3650 * 86_400).value(), big.counter("login/ada").value()) == (16, 0)
+
+
+def test_the_guide_s_limiter_keeps_its_limit_for_concurrent_clients_while_a_node_dies():
+    limit = 150
+    with Cluster(3, partitions=8) as cluster, ExitStack() as stack:
+        clients = [stack.enter_context(cluster.client(timeout=30)) for _ in range(3)]
+        first = clients[0].ring("login/ada")["preference"][0]
+
+        def is_allowed(number):
+            if number == limit // 2:
+                next(node for node in cluster.nodes if node.name == first).kill()
+            return clients[number % 3].counter("login/ada", window=3650 * 86_400).add_and_get() <= limit
+
+        with ThreadPoolExecutor(12) as pool:
+            allowed = sum(pool.map(is_allowed, range(2 * limit)))
+        # Only the calls that are in flight when the limit is reached can be rejected needlessly.
+        assert limit - 12 <= allowed <= limit
+        assert clients[0].counter("login/ada", window=3650 * 86_400).value() == 2 * limit
 
 
 def test_a_read_token_reads_without_folding():

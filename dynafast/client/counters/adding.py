@@ -1,7 +1,9 @@
 """Adds to a client's lane (rules 1 to 3 of docs/internals/counters.md)."""
 
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import NamedTuple
 
 from dynafast._ext.client.exchange import Wait
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
@@ -20,25 +22,36 @@ class Increments:
     """The increments that share one put of a lane, and its outcome.
 
     Attributes:
-        amount: their sum.
+        amounts: in the order of their calls; 0 for a call that has ended before anything was sent.
+        totals: the lane's total before the first of them, and after each one.
         is_open: whether further increments may join.
-        lane: the lane with that sum in it, once a put of it may have been sent.
+        lane: the lane with their sum in it, once a put of it may have been sent.
         outcome: the acknowledgement or the error; None while a caller that has time left should try.
     """
 
-    amount: int = 0
+    amounts: list[int] = field(default_factory=list)
+    totals: list[int] = field(default_factory=list)
     is_open: bool = True
     lane: Lane | None = None
     outcome: PutResult | DynafastError | None = None
 
 
-def add_to_lane(
-    call: Call, window: CounterWindow, amount: int, options: Options
-) -> CounterSteps[tuple[PutResult, bool]]:
-    """Rule 2: a lane has one put in flight. The increments that wait meanwhile share the next one.
+class Added(NamedTuple):
+    """An acknowledged increment.
 
-    Return the acknowledgement, and whether this call has sent the first put of a new lane.
+    Attributes:
+        lane: with the total that it had just after this increment, even if later ones have shared the put.
+        has_opened: whether this call has sent the first put of the lane.
     """
+
+    window: CounterWindow
+    lane: Lane
+    written: PutResult
+    has_opened: bool
+
+
+def add_to_lane(call: Call, window: CounterWindow, amount: int, options: Options) -> CounterSteps[Added]:
+    """Rule 2: a lane has one put in flight. The increments that wait meanwhile share the next one."""
     core = call._core
     key = window.id + repr(options).encode() if options else window.id  # other quorums need a put of their own
     batches = memory_of(core).batches
@@ -46,29 +59,46 @@ def add_to_lane(
     if batch is None or not batch.is_open:
         batches.keep(key, batch := Increments())
     turn = core.take_turn(key, call._owner)
-    batch.amount += amount
+    place = len(batch.amounts)
+    batch.amounts.append(amount)
+    is_sender = False
     try:
         while not turn.settled and call.has_time(0.0) and not core.closed:
             yield Wait(call._deadline, turn)
         if batch.outcome is None and (turn.settled or core.closed):
-            written = yield from _send(call, window, key, batch, options)
-            return written, batch.lane is not None and batch.lane.number == 1
+            is_sender = True
+            yield from _send_with_second_try(call, window, key, batch, options)
     finally:
         if batch.lane is None:  # nothing was sent, so the others continue without this increment
-            batch.amount -= amount
+            batch.amounts[place] = 0
         core.end_turn(key, turn)
-    if isinstance(batch.outcome, PutResult):
-        return batch.outcome, False
-    if batch.outcome is not None:
+    if isinstance(batch.outcome, DynafastError):
         raise copy(batch.outcome)
     if batch.lane is None:
         raise OverloadedError("timed out behind this client's earlier increments of the counter: nothing was counted")
-    raise WriteUncertainError(UNCONFIRMED)
+    if batch.outcome is None:
+        raise WriteUncertainError(UNCONFIRMED)
+    lane = batch.lane._replace(total=batch.totals[place + 1])
+    return Added(window, lane, batch.outcome, has_opened=is_sender and lane.number == 1)
 
 
-def _send(
+def _send_with_second_try(
     call: Call, window: CounterWindow, key: bytes, batch: Increments, options: Options
-) -> CounterSteps[PutResult]:
+) -> CounterSteps[None]:
+    """Rule 2: if the outcome of a put stays unknown, send the same total as a new write.
+
+    The retry of a write needs most of its key's replicas, but a new write needs only any two hosts. Two copies of a
+    total count as one.
+    """
+    try:
+        yield from _send(call, window, key, batch, options)
+    except WriteUncertainError:
+        if batch.outcome is not None or not call.has_time(0.0):
+            raise
+        yield from _send(call, window, key, batch, options)
+
+
+def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, options: Options) -> CounterSteps[None]:
     """Put the lane of a batch. If the caller is cancelled or runs out of time, the next one in the batch continues.
 
     The lane is out of the memory meanwhile. It returns only with a known outcome, so it never has two writers.
@@ -77,7 +107,8 @@ def _send(
     batch.is_open = False
     if batch.lane is None:
         before = _take_lane(call, memory, window, key)
-        batch.lane = before._replace(number=before.number + 1, total=before.total + batch.amount)
+        batch.totals = list(accumulate(batch.amounts, initial=before.total))
+        batch.lane = before._replace(number=before.number + 1, total=batch.totals[-1])
     lane = batch.lane
     try:
         written = yield from put(call, window, lane.name, encode((lane.number, lane.total)), lane.context, options)
@@ -96,7 +127,6 @@ def _send(
     if before is not None and written.context is not None:  # without a context, the next put would add a sibling
         memory.lanes.keep(key, lane._replace(context=written.context))
     batch.outcome = written
-    return written
 
 
 def _take_lane(call: Call, memory: Memory, window: CounterWindow, key: bytes) -> Lane:

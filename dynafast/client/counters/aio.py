@@ -4,6 +4,7 @@ from datetime import timedelta
 
 from dynafast.client.calls import Call
 from dynafast.client.counters import calls
+from dynafast.client.counters.adding import Added
 from dynafast.client.counters.arguments import checked_amount
 from dynafast.client.counters.layout import Series
 from dynafast.client.counters.requests import CounterSteps, View
@@ -13,6 +14,7 @@ from dynafast.errors import BadRequestError
 # The annotations of an inner function are evaluated in each call, and these take microseconds.
 _Reading = CounterSteps[View]
 _Writing = CounterSteps[object]
+_AddingAndReading = CounterSteps[tuple[Added, View]]
 
 
 class AsyncCounter:
@@ -48,6 +50,34 @@ class AsyncCounter:
             return calls.add(call, self._series, amount, call._write_options(w, pw, dw, sloppy, degrade=degrade))
 
         await self._run(begin)
+
+    async def add_and_get(
+        self,
+        amount: int = 1,
+        *,
+        r: int | None = None,
+        pr: int | None = None,
+        w: int | None = None,
+        pw: int | None = None,
+        dw: int | None = None,
+        timeout: float | timedelta | None = None,
+        sloppy: bool | None = None,
+        degrade: bool | None = None,
+    ) -> int:
+        """Add an integer, and return the count of the window that it went to, this increment included.
+
+        This is an `add` and then a read, so concurrent calls of two clients may see each other and get the same count.
+        If the read fails, this raises `WriteUncertainError`.
+        """
+        amount = checked_amount("amount", amount)
+
+        def begin(call: Call) -> _AddingAndReading:
+            call._limit(timeout)
+            reads, writes = call._change_options(r=r, pr=pr, w=w, pw=pw, dw=dw, sloppy=sloppy, degrade=degrade)
+            return calls.add_and_read(call, self._series, amount, reads, writes)
+
+        _, view = await self._run(begin)
+        return view.value()
 
     async def value(
         self,

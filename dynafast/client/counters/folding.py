@@ -1,4 +1,4 @@
-"""Folds ended lanes into the base, and deletes them later (rules 6 to 8 of docs/internals/counters.md).
+"""Folds ended lanes into the base, and deletes them later (rules 6 and 7 of docs/internals/counters.md).
 
 The client has no thread, so a caller pays for each fold. Its work and its time are bounded, and its errors ignored.
 """
@@ -16,7 +16,7 @@ from dynafast.client.counters.layout import (
     Fold,
     Lane,
     Tuning,
-    encode,
+    encode_base,
     era_name,
     is_later_era,
 )
@@ -28,7 +28,8 @@ from dynafast.protocol import Op, is_uint
 
 FOLD_S = 0.1  # the time for a fold, unless the cluster has proved slower
 FOLD_MAX_S = 3.0
-TRIPS = 20  # a fold may take so many times as long as the read before it
+TRIPS = 20  # a fold may take so many times as long as the read before it, or as a round trip between two members
+LEAST_TRIPS = 6  # between members, for the horizon and a seal
 TRASH_PAGES = 2  # in which a fold looks for lanes to delete; tombstones can fill them until GC has run
 STRICT: Options = {"sloppy": False}
 
@@ -41,43 +42,45 @@ class Horizon(NamedTuple):
     replicas: int
 
 
-def fold_if_due(call: Call, view: View, read_s: float) -> CounterSteps[bool]:
+def fold_if_due(call: Call, view: View, read_s: float) -> CounterSteps[None]:
     """Fold a window if the *view*, whose read has taken *read_s* seconds, shows that this is worth it.
 
-    Return whether it has tried a seal.
+    A fold needs all members, however far away they are. A call that has too little time for that does not begin one.
     """
     memory, window = memory_of(call._core), view.window
     tuning = window.series.tuning
-    if call.after(0) < memory.next_folds.get(window.id, -inf) or not _is_due(view, tuning):
-        return False
+    if call.after(0) < memory.next_folds.get(window.id, -inf) or not is_due(view):
+        return
     memory.next_folds.keep(window.id, call.after(tuning.pause_s))
-    limit_s = min(max(FOLD_S, memory.fold_s, TRIPS * read_s), FOLD_MAX_S, left_s(call) / 2)
-    part, horizon = subcall(call, limit_s), None
+    most_s = left_s(call) / 2
+    limit_s = min(max(FOLD_S, memory.fold_s, TRIPS * read_s), FOLD_MAX_S, most_s)
+    part = subcall(call, limit_s)
     try:
         call._check_may_write()
+        trip_s = yield from ask_longest_trip(part)
+        if LEAST_TRIPS * trip_s > most_s:
+            return
+        if TRIPS * trip_s > limit_s:
+            limit_s = min(TRIPS * trip_s, most_s)
+            part = subcall(call, limit_s)
         horizon = yield from ask_horizon(part)
-        if (yield from fold(part, view, horizon)):
+        if horizon is not None and (yield from seal(part, window, horizon)):
             memory.next_folds.pop(window.id, None)
     except DynafastError:
         memory.fold_s = 0.0 if part.has_time(0) else 2 * limit_s  # a slow disk must not prevent all folds
-    return horizon is not None
 
 
-def _is_due(view: View, tuning: Tuning) -> bool:
+def is_due(view: View) -> bool:
+    """Whether enough lanes have ended for a seal, or sealed ones have waited long enough for their deletion."""
+    tuning = view.window.series.tuning
     has_trash = any(one.old and abs(view.time - one.since) >= tuning.delay_ms for one in view.base.values())
-    return has_trash or view.has_summary() or _is_ripe(view, view.time)
+    return has_trash or sum(lane.end <= view.time for lane in view.unfolded()) >= tuning.ripe_count
 
 
-def _is_ripe(view: View, time: int) -> bool:
-    return sum(lane.end <= time for lane in view.unfolded()) >= view.window.series.tuning.ripe_count
-
-
-def fold(call: Call, view: View, horizon: Horizon | None) -> CounterSteps[bool]:
-    """Seal a window, or else summarise it. Return whether work is left for the next call."""
-    if horizon is not None:
-        return (yield from seal(call, view.window, horizon))
-    cut = summary_cut(view.time, view.window.series.tuning)
-    return may_summarise(call) and _is_ripe(view, cut) and (yield from summarise(call, view.window, cut))
+def ask_longest_trip(call: Call) -> CounterSteps[float]:
+    """Return the seconds of a round trip from a node to the most distant member. Earlier releases do not tell."""
+    trip_ms = (yield from call._done(None, Request(Op.PING))).get("trip_ms")
+    return trip_ms / 1000 if is_uint(trip_ms) else 0.0
 
 
 def ask_horizon(call: Call) -> CounterSteps[Horizon | None]:
@@ -89,13 +92,13 @@ def ask_horizon(call: Call) -> CounterSteps[Horizon | None]:
     return None
 
 
-# ---- seals
-
-
 def seal(call: Call, window: CounterWindow, horizon: Horizon) -> CounterSteps[bool]:
-    """Rules 6 and 7: add the lanes up to the horizon to the base, and delete those that were sealed long ago."""
+    """Rules 6 and 7: add the lanes up to the horizon to the base, and delete those that were sealed long ago.
+
+    Return whether work is left for the next call.
+    """
     tuning, reads = window.series.tuning, read_by_all(horizon.replicas)
-    view, start = yield from survey(call, window, reads, mark="sealed", era=horizon.era, most=tuning.folded_count)
+    view, start = yield from survey(call, window, reads, era=horizon.era, most=tuning.folded_count)
     base = _with_eras(view, horizon.era)
     for era, one in base.items():
         if one.sealed >= start and not is_later_era(era, horizon.era):
@@ -111,7 +114,7 @@ def seal(call: Call, window: CounterWindow, horizon: Horizon) -> CounterSteps[bo
         base = {era: _awaiting_deletion(one, era, trash, view.time) for era, one in base.items()}
     if doomed or base != view.base:
         writes = written_to_all(horizon.replicas)
-        yield from put(call, window, window.prefix + BASE, encode(base), view.base_context, writes)
+        yield from put(call, window, window.prefix + BASE, encode_base(base), view.base_context, writes)
     if doomed:
         removals = [(lane.name, lane.context) for lane in doomed]
         yield from call._remove(window.series.items, removals, {}, left_s(call))
@@ -130,11 +133,9 @@ def written_to_all(replicas: int) -> Options:
 
 
 def sealed(one: Fold, era: str, view: View, horizon: int) -> Fold:
-    """Return a fold that reaches as far as the horizon and the view do. It never builds on a summary."""
+    """Return a fold that reaches as far as the horizon and the view do."""
     end = max(one.sealed, min(horizon, view.reach))
-    total = one.sealed_total + view.sum(era, one.sealed, end)
-    one = one._replace(sealed=end, sealed_total=total)
-    return one._replace(cut=end, total=total) if end >= min(horizon, one.cut) else one
+    return one._replace(sealed=end, total=one.total + view.sum(era, one.sealed, end))
 
 
 def deletable(one: Fold, now: int, tuning: Tuning) -> int:
@@ -157,28 +158,3 @@ def _awaiting_deletion(one: Fold, era: str, trash: View, now: int) -> Fold:
 def _with_eras(view: View, present: str) -> Base:
     """Return the base with an empty fold for each era that it lacks. Readers then begin with the first lane."""
     return dict.fromkeys(sorted({present, *(lane.era for lane in view.lanes)}), Fold()) | view.base
-
-
-# ---- summaries
-
-
-def may_summarise(call: Call) -> bool:
-    """Whether all read quorums meet all write quorums. With regions, a summary would hide another one's increments."""
-    return call._core.region is None
-
-
-def summary_cut(now: int, tuning: Tuning) -> int:
-    """Return how far a summary may reach. A node whose time lags may still acknowledge increments after that."""
-    return now - tuning.margin_ms
-
-
-def summarise(call: Call, window: CounterWindow, cut: int) -> CounterSteps[bool]:
-    """Rule 8: spare readers the lanes that end by *cut*. No seal builds on this, and it lets nothing be deleted."""
-    view, start = yield from survey(call, window, STRICT, most=window.series.tuning.folded_count)
-    base, end = _with_eras(view, memory_of(call._core).era), min(cut, view.reach)
-    for era, one in base.items():
-        if start <= one.cut < end:
-            base[era] = one._replace(cut=end, total=one.total + view.sum(era, one.cut, end))
-    if base != view.base:
-        yield from put(call, window, window.prefix + BASE, encode(base), view.base_context, STRICT)
-    return start < view.reach < cut

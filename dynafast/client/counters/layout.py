@@ -27,7 +27,7 @@ class Tuning(NamedTuple):
 
     Attributes:
         lease_min_ms, lease_max_ms: between these, a new lane lasts as long as its client has been counting.
-        margin_ms: a summary covers only lanes that ended this long ago.
+        margin_ms: a seal that lies further in the future shows that the time has been set back.
         delay_ms: between a seal and the deletion of its lanes. Windows that are no longer than this are never folded.
         pause_s: between two folds of a counter by one client, unless the first has left work.
         ripe_count: so many ended lanes are worth a fold.
@@ -47,12 +47,24 @@ class Tuning(NamedTuple):
 
 
 class Fold(NamedTuple):
-    """What the base says of the lanes of one era. Of concurrent folds, the largest tuple counts.
+    """What the base says of the lanes of one era.
 
     Attributes:
-        sealed, sealed_total: the lanes that end by *sealed* add up to exactly *sealed_total*.
-        cut, total: readers take *total* in place of the lanes that end by *cut*. Beyond *sealed*, that is a summary.
+        sealed, total: the lanes that end by *sealed* add up to exactly *total*.
         old, since: the lanes that end by *old* have been sealed since *since*, and wait for their deletion.
+    """
+
+    sealed: int = 0
+    since: int = 0
+    old: int = 0
+    total: int = 0
+
+
+class StoredFold(NamedTuple):
+    """A `Fold` as it is stored. Of concurrent folds, the largest tuple counts.
+
+    Clients of release 0.4.0 take *total* in place of the lanes that end by *cut*. In an outage they move both beyond
+    the seal. Such a *summary* can lack increments, so it is ignored here. Its lanes are still stored.
     """
 
     sealed: int = 0
@@ -154,9 +166,24 @@ def is_later_era(era: str, other: str) -> bool:
     return cluster == other_cluster and int(number) > int(other_number)
 
 
-def encode(value: Base | tuple[int, ...]) -> bytes:
+def encode(value: dict[str, StoredFold] | tuple[int, ...]) -> bytes:
     """Return the value of an item."""
     return _ENCODER.encode(value).encode()
+
+
+def encode_base(base: Base) -> bytes:
+    """Return the value of a base."""
+    return encode({era: as_stored(fold) for era, fold in base.items()})
+
+
+def as_stored(fold: Fold) -> StoredFold:
+    """Return the stored form of a fold, which has no summary."""
+    return StoredFold(fold.sealed, fold.sealed, fold.since, fold.old, fold.total, fold.total)
+
+
+def without_summary(stored: StoredFold) -> Fold:
+    """Rule 8: return the part of a stored fold that is exact."""
+    return Fold(stored.sealed, stored.since, stored.old, stored.sealed_total)
 
 
 def latest(siblings: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
@@ -166,11 +193,11 @@ def latest(siblings: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
 
 def read_base(values: Iterable[bytes]) -> Base:
     """Return the merge of the siblings of a base. Raises ValueError or TypeError."""
-    base: Base = {}
+    largest: dict[str, StoredFold] = {}
     for value in values:
         for era, numbers in dict(json.loads(value)).items():
-            base[era] = max(base.get(era, Fold()), Fold._make(_numbers(numbers)))
-    return base
+            largest[era] = max(largest.get(era, StoredFold()), StoredFold._make(_numbers(numbers)))
+    return {era: without_summary(stored) for era, stored in largest.items()}
 
 
 def read_zero(values: Iterable[bytes]) -> Zero:

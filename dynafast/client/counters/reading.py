@@ -3,7 +3,7 @@
 from dynafast.client.calls import Call
 from dynafast.client.counters.layout import NEVER, Base, CounterWindow, Zero
 from dynafast.client.counters.memory import memory_of
-from dynafast.client.counters.requests import CounterSteps, Mark, Options, View, scan
+from dynafast.client.counters.requests import CounterSteps, Options, View, scan
 from dynafast.errors import RefusedError, UnavailableError
 
 FIRST_COUNT = 64  # lanes that a client reads before it knows the base, which may cover them
@@ -15,18 +15,17 @@ def survey(
     window: CounterWindow,
     options: Options,
     *,
-    mark: Mark = "cut",
     era: str | None = None,
     most: int = NEVER,
 ) -> CounterSteps[tuple[View, int]]:
-    """Rule 4: read the zero, then the lanes that end after the base's *mark*, and then the base again.
+    """Rule 4: read the zero, then the lanes that end after the base's seal, and then the base again.
 
     Return the view, and the time after which it lists the lanes. With a remembered base this is one request. *era* is
     the cluster's era, if the caller knows better than the client.
     """
 
     def start_of(base: Base) -> int:
-        return first_unfolded(base, era or memory_of(call._core).era, mark)  # each response can bring a new era
+        return first_unfolded(base, era or memory_of(call._core).era)  # each response can bring a new era
 
     known = memory_of(call._core).heads.get(window.id)
     base, zero = known or ({}, Zero())
@@ -62,13 +61,13 @@ def _scan_after_head(call: Call, head: View, options: Options, start: int, most:
     return view
 
 
-def first_unfolded(base: Base, era: str, mark: Mark) -> int:
+def first_unfolded(base: Base, era: str) -> int:
     """Return the time after which lanes must be read. A base that lacks the present *era* may come from the future."""
-    return min(getattr(fold, mark) for fold in base.values()) if era in base else 0
+    return min(fold.sealed for fold in base.values()) if era in base else 0
 
 
 def is_listed(needed: int, start: int) -> bool:
-    """Whether a range from *start* has all lanes that the base needs. It lacks some if the cut has gone back."""
+    """Whether a range from *start* has all lanes that the base needs. It lacks some if the seal has gone back."""
     return start <= needed
 
 

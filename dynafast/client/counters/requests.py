@@ -3,7 +3,7 @@
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
@@ -22,7 +22,6 @@ MOMENT_S = 0.001
 _T = TypeVar("_T")
 CounterSteps = Generator[Step, Any, _T]
 Options = dict[str, object]
-Mark = Literal["cut", "sealed"]  # a field of `Fold`
 
 
 @dataclass(slots=True)
@@ -51,8 +50,7 @@ class View:
         kind = name[len(self.window.prefix) :]
         try:
             if kind == BASE:
-                base = layout.read_base(values)
-                self.base, self.base_context = {era: trusted(fold, self.time) for era, fold in base.items()}, context
+                self.base, self.base_context = layout.read_base(values), context
             elif kind == ZERO:
                 self.zero, self.zero_context = layout.read_zero(values), context
             else:
@@ -70,11 +68,7 @@ class View:
 
     def unfolded(self) -> list[Lane]:
         """Return the lanes that the base does not cover."""
-        return [lane for lane in self.lanes if lane.end > self.fold(lane.era).cut]
-
-    def has_summary(self) -> bool:
-        """Whether the base reaches beyond its seal, and so may lack increments that were out of reach."""
-        return any(fold.cut > fold.sealed for fold in self.base.values())
+        return [lane for lane in self.lanes if lane.end > self.fold(lane.era).sealed]
 
     def total(self) -> int:
         """Return the sum of all increments, including those before a reset."""
@@ -148,11 +142,6 @@ def scan(
             view.reach = view.lanes[-1].end - 1 if view.lanes else after  # further lanes may have the same end
             return view
         options["cursor"] = page.cursor
-
-
-def trusted(fold: Fold, now: int) -> Fold:
-    """Return a fold without its summary if a wrong clock has put that into the future, where it hides new lanes."""
-    return fold._replace(cut=fold.sealed, total=fold.sealed_total) if fold.cut > now else fold
 
 
 def put(

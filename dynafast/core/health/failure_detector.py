@@ -250,6 +250,9 @@ class FailureDetector(BackgroundTask):
                 response["pause_gc"] = True
             if self.cluster.facts.regions and (peer := self.cluster.peers.get(connection.peer)) is not None:
                 response["ages"] = self.runner.component(RegionLag).report(peer)
+        else:
+            trips_ns = [self.round_trip_ns(peer) for peer in self.cluster.view.peers if peer.usable]
+            response["trip_ms"] = max(trips_ns, default=0) // 1_000_000
         connection.reply(id, response)
 
     def _synced(self) -> None:

@@ -3,16 +3,17 @@
 from collections.abc import Callable
 from typing import Any
 
+from dynafast._ext.client.exchange import Wait, advance
 from dynafast._ext.request.view import Peer
 from dynafast.client.calls import Call
 from dynafast.client.counters import adding, calls, folding, layout, reading, requests
 from dynafast.client.counters.adding import Increments
-from dynafast.client.counters.layout import NEVER, CounterWindow, Fold, Series
+from dynafast.client.counters.layout import NEVER, CounterWindow, Fold, Series, StoredFold
 from dynafast.client.counters.requests import CounterSteps, Options, View
 from dynafast.core.cluster import identity
 from dynafast.core.gc import horizon
 from dynafast.core.gc.horizon import Horizon
-from dynafast.sim.bugs.patches import Function, around, instead, nothing, showing, skipped
+from dynafast.sim.bugs.patches import Bug, Function, applied, around, expecting, instead, nothing, showing, skipped
 
 
 def _in_a_new_lane(
@@ -42,18 +43,39 @@ def _without_saving(_self: Horizon, saved: Callable[[], None], _failed: object) 
     saved()
 
 
-def _from_the_summary(sealed: Function, one: Fold, *rest: object) -> object:
-    return sealed(one._replace(sealed=one.cut, sealed_total=one.total), *rest)
+def _with_summary(stored: StoredFold) -> Fold:
+    return Fold(stored.cut, stored.since, stored.old, stored.total)
+
+
+def _as_if_sealed(stored: StoredFold) -> Fold:
+    return Fold(stored.sealed, stored.since, stored.old, stored.total)
+
+
+def _sealing_summary(seal: Function, *given: object, **named: object) -> CounterSteps[bool]:
+    """Read summaries during the steps of a seal, and at no other time."""
+    steps = seal(*given, **named)
+    while True:
+        with applied(TRUSTS_SUMMARY):
+            step: object = advance(steps)
+        if not isinstance(step, Wait):
+            return bool(step)
+        yield step
+
+
+def _of_present_window(call: Call, window: CounterWindow, options: Options) -> CounterSteps[View]:
+    return calls.read(call, window.series, options)
 
 
 def _by_an_increment(call: Call, series: Series, to: int) -> CounterSteps[Any]:
     view = yield from calls.read(call, series, {})
-    return (yield from calls.add(call, series, to - view.value(), {}))[1]
+    return (yield from calls.add(call, series, to - view.value(), {})).written
 
 
-def _whatever_the_era(base: layout.Base, _era: str, mark: str) -> int:
-    return min((getattr(one, mark) for one in base.values()), default=0)
+def _whatever_the_era(base: layout.Base, _era: str) -> int:
+    return min((one.sealed for one in base.values()), default=0)
 
+
+TRUSTS_SUMMARY = instead(layout, "without_summary", _with_summary)
 
 miscounts = showing("counted-once")
 BUGS = {
@@ -91,20 +113,23 @@ BUGS = {
     "horizon-beyond-promises": showing("counted-once", "counter-serves: in the future")(
         "open-lane-beside-a-seal", around(horizon, "lowest", lambda lowest, promises: lowest(promises) + 60_000)
     ),
-    # Rules 6 to 8: folds
+    # Rules 6 and 7: folds
     "seal-from-a-quorum": miscounts(
         "increment-on-one-replica",
         *(instead(folding, name, lambda _n: {}) for name in ("read_by_all", "written_to_all")),
     ),
-    "seal-builds-on-summary": miscounts(
-        "increment-waits-on-dead-fallbacks", around(folding, "sealed", _from_the_summary)
-    ),
     "lanes-deleted-at-once": miscounts("copy-during-a-seal", instead(folding, "deletable", lambda one, *_: one.sealed)),
-    "no-summary": showing("counter-serves: needs lanes")(
-        "increment-waits-on-dead-fallbacks", instead(folding, "summarise", skipped(False))
+    "fold-ignores-distance": showing("counter-serves: none has folded")(
+        "fold-across-distant-regions", instead(folding, "ask_longest_trip", skipped(0.0))
     ),
-    "sloppy-summary": miscounts("summary-on-the-small-side", instead(folding, "STRICT", {})),
-    "future-summary-counts": miscounts("summary-from-the-future", instead(requests, "trusted", lambda one, _now: one)),
+    # Rule 8: summaries. The first bug assumes that a base has none, and the others take one for exact.
+    "no-summary": miscounts("increment-waits-on-dead-fallbacks", instead(layout, "without_summary", _as_if_sealed)),
+    "seal-builds-on-summary": miscounts("increment-waits-on-dead-fallbacks", around(folding, "seal", _sealing_summary)),
+    "sloppy-summary": miscounts("summary-on-the-small-side", TRUSTS_SUMMARY),
+    "future-summary-counts": showing("counted-once", "counter-serves: in the future")(
+        "summary-from-the-future", TRUSTS_SUMMARY
+    ),
+    "summary-in-a-region": miscounts("counter-in-a-cut", TRUSTS_SUMMARY),
     # Rules 9 and 10: resets and windows
     "reset-by-an-increment": miscounts("concurrent-resets", instead(calls, "reset", _by_an_increment)),
     "lane-has-own-ttl": miscounts("window-keeps-its-early-increments", instead(requests, "ttl_ms", lambda *_: 5000)),
@@ -115,5 +140,12 @@ BUGS = {
     "ack-across-eras": miscounts("counter-across-a-clock-reset", instead(adding, "is_in_era", lambda *_: True)),
     "cut-holds-for-all-eras": miscounts(
         "counter-across-a-clock-reset", instead(reading, "first_unfolded", _whatever_the_era)
+    ),
+    # Rule 12: the count that comes with an increment
+    "count-of-next-window": showing("limit-holds", "counted-once")(
+        "limiter-at-the-end-of-a-window", instead(calls, "read_back", _of_present_window)
+    ),
+    "count-has-later-increments": Bug(
+        "limiter-in-a-burst", expecting("the counts differ"), instead(calls, "rewind", nothing)
     ),
 }

@@ -3,7 +3,6 @@
 from typing import Any
 
 from dynafast.client.calls import misses
-from dynafast.client.counters import folding
 from dynafast.core import node
 from dynafast.core.cluster import regions
 from dynafast.core.cluster.identity import ClusterFacts
@@ -104,9 +103,6 @@ BUGS = {
     ),
     "client-changes-region": Bug(
         "address-moves-to-another-region", expecting("its own write"), around(Links, "hello", _always_east)
-    ),
-    "summary-in-a-region": Bug(
-        "counter-in-a-cut", ("counted-once",), instead(folding, "may_summarise", lambda _: True)
     ),
     "lag-ignores-hints": Bug("region-is-cut-off", LAG, instead(RegionLag, "_has_hints", lambda *_: False)),
     "lag-ignores-missed-writes": Bug(

@@ -27,6 +27,7 @@ class CounterCall:
         amount: 0 for a reset.
         window: the start of the window in which it was acknowledged.
         is_strict: whether every later strict read must see it.
+        place: how many increments its own strict read has shown, itself included; None if it has made none.
     """
 
     amount: int
@@ -35,6 +36,7 @@ class CounterCall:
     outcome: Outcome = "in flight"
     window: int | None = None
     is_strict: bool = False
+    place: int | None = None
 
     def is_acknowledged_by(self, ns: int) -> bool:
         """Whether its caller had the acknowledgement before a time."""
@@ -70,21 +72,17 @@ class CounterHistory:
     def acknowledge(
         self, call: CounterCall, written: PutResult, window: CounterWindow | None = None, *, region: int = 0
     ) -> None:
-        """Note a success. A summary may hide it for a while if the node's time lagged by more than the margin."""
+        """Note a success."""
         sim, receipt = self._sim, written.receipt
         call.outcome, call.ended_ns, call.window = "acknowledged", sim.world.now, window.start if window else None
-        is_timely = to_ms(sim.clocks.latest_time() - written._told()) < self.series.tuning.margin_ms
         is_quorum = excuses.is_strict(sim, Op.PUT, [*receipt[:5], 0]) and not receipt.degraded
-        call.is_strict = is_timely and is_quorum and region == self.region
+        call.is_strict = is_quorum and region == self.region
 
     def check(self, view: View, began_ns: int, *, is_final: bool = False, region: int = 0) -> None:
         """Check the value of a read. One that *is_final* comes after the cluster has converged."""
-        is_fresh = self._overlaps and not view.is_sloppy and (is_final or region == self.region)
-        is_kept = to_ms(self._sim.clocks.latest_time()) < view.window.expiry - GRACE_MS // 4
-        rest = view.value()
-        for number, increment in enumerate(self.increments):
-            rest, digit = divmod(rest + 8, 16)
-            count = digit - 8 if increment.amount > 0 else 8 - digit
+        is_fresh = self._is_fresh(view, self.region if is_final else region)
+        is_kept = self._is_kept(view)
+        for number, (increment, count) in enumerate(zip(self.increments, self._counts(view), strict=True)):
             is_due = is_kept and increment.is_acknowledged_by(began_ns)
             is_due &= is_final or (is_fresh and increment.is_strict)
             if increment.outcome == "refused" or increment.window not in (None, view.window.start):
@@ -94,8 +92,40 @@ class CounterHistory:
             if count not in allowed:
                 what = f"increment {number} of {bytes(self.series.items.key)!r}, which was {increment.outcome}"
                 raise ViolationError("counted-once", f"a read counts {what}, {count} times, not {sorted(allowed)}")
+
+    def check_limit(self, own: CounterCall, view: View, *, region: int = 0) -> None:
+        """Check the count that has come with an increment: whatever its limit, a rate limiter must keep it."""
+        if self.resets:
+            return
+        counts = self._counts(view)
+        if not any(count for increment, count in zip(self.increments, counts, strict=True) if increment is own):
+            raise ViolationError("limit-holds", "the count that has come with an increment lacks it")
+        if not (own.is_strict and self._is_fresh(view, region) and self._is_kept(view)):
+            return
+        own.place = sum(counts)
+        places = sorted(one.place for one in self.increments if one.place and one.window == own.window)
+        for admitted, limit in enumerate(places, 1):
+            if admitted > limit:
+                raise ViolationError("limit-holds", f"a limit of {limit} would admit {admitted} calls in one window")
+
+    def _counts(self, view: View) -> list[int]:
+        """Return how often a value counts each increment."""
+        rest = view.value()
+        counts = []
+        for increment in self.increments:
+            rest, digit = divmod(rest + 8, 16)
+            counts.append(digit - 8 if increment.amount > 0 else 8 - digit)
         if rest:
             raise ViolationError("counted-once", "a read counts an increment that nobody has made")
+        return counts
+
+    def _is_fresh(self, view: View, region: int) -> bool:
+        """Whether a read must show all strict increments that were acknowledged before it."""
+        return self._overlaps and not view.is_sloppy and region == self.region
+
+    def _is_kept(self, view: View) -> bool:
+        """Whether the items of a window are still far from their expiry."""
+        return to_ms(self._sim.clocks.latest_time()) < view.window.expiry - GRACE_MS // 4
 
     def _allowed(self, increment: CounterCall, began_ns: int, *, is_due: bool, is_fresh: bool) -> set[int]:
         """Return how often a read may count an increment. That is -1 if it lacks one that a reset has taken away."""

@@ -7,17 +7,17 @@ from typing import Any
 from dynafast._ext.client.exchange import Exchange
 from dynafast.client.counters import folding
 from dynafast.client.counters.layout import NEVER, Series, Tuning, encode, era_name
+from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.requests import View, scan
 from dynafast.core.background.packing import pack
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op
 from dynafast.sim.checks.counters import CounterHistory
-from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.clock_faults import reset_clock
 from dynafast.sim.machines.host import Host
-from dynafast.sim.machines.world import SECOND
-from dynafast.sim.scenarios.cluster import ScenarioCluster
-from dynafast.sim.workloads.counters import QUICK, Counting
+from dynafast.sim.machines.world import MS, SECOND
+from dynafast.sim.scenarios.cluster import ScenarioCluster, shaped
+from dynafast.sim.workloads.counters import LARGE_PAGES, QUICK, Counting, summarise
 from dynafast.sim.workloads.programs import Script, Sleep
 
 MANUAL = QUICK._replace(ripe_count=10**6, pause_s=0, page_count=100)  # no read folds by itself
@@ -86,10 +86,11 @@ class CounterCluster(ScenarioCluster):
         return horizon is not None
 
     def summarise(self, *reached: Host, ahead_ms: int = 0) -> None:
-        """Let all lanes end, and summarise them."""
+        """Let all lanes end, and have a client of release 0.4.0 summarise them."""
         self.wait(ENDED_S + 1)
-        cut = folding.summary_cut(self.replicas[0].node.cluster.clock.steady_ms + ahead_ms, self.series.tuning)
-        self.attempt(lambda call: folding.summarise(call, self.window, cut), *reached)
+        program = self.program(*reached)
+        program.call(lambda call: call.status())
+        program.call(lambda call: summarise(call, self.series, {}, ahead_ms=ahead_ms))
 
     def read_around(self, program: Counting, requests: int, meanwhile: Callable[[], object]) -> None:
         """Let a read stand still after so many requests."""
@@ -262,17 +263,17 @@ def increment_waits_as_a_hint(cluster: CounterCluster) -> None:
 
 
 def increment_waits_on_dead_fallbacks(cluster: CounterCluster) -> None:
-    """Only fallbacks have an increment, and they are down. A summary spares readers the other lanes meanwhile."""
+    """Only fallbacks have an increment, and they are down. No seal may pass it, and no summary may hide it."""
     cluster.add()
     _add_at_fallbacks(cluster)
     cluster.kill(*cluster.fallbacks)
     cluster.unite()
     cluster.seal()
     cluster.summarise()
-    if cluster.read().unfolded():
-        raise ViolationError("counter-serves", "a reader needs lanes that have ended long ago")
+    cluster.read()
     cluster.heal()
     cluster.wait(1)
+    cluster.seal()
     cluster.read(is_final=True)
 
 
@@ -333,11 +334,29 @@ def _stored(cluster: CounterCluster) -> View:
     return view
 
 
-# ---- summaries
+@shaped(nodes=6, regions=2, distance_ms=80)
+def fold_across_distant_regions(cluster: CounterCluster) -> None:
+    """A client that has no time for the other region does not wait for it. One that has gets the counter folded."""
+    for _ in range(3):
+        cluster.add()
+    cluster.wait(ENDED_S + 1)
+    cluster.counted.series = Series("views", 0, LARGE_PAGES)
+    hasty = Counting(cluster.sim, "hasty", timeout_ms=1000, region=0)
+    hasty.call(lambda call: call.status())
+    began_ns = cluster.world.now
+    cluster.read(hasty)
+    took_ns = cluster.world.now - began_ns
+    patient = Counting(cluster.sim, "patient", region=0)
+    patient.finish(patient.check_fold(cluster.counted))
+    cluster.expect(took_ns < 80 * MS, "a read without time for a fold stays in its region")
+
+
+# ---- summaries, which only clients of release 0.4.0 write
 
 
 def summary_on_the_small_side(cluster: CounterCluster) -> None:
-    """One replica and a fallback must not summarise: that would hide an increment which the other two have."""
+    """A summary lacks an increment of the other side. After the split it counts, although no seal is possible."""
+    cluster.add()
     small = [cluster.replicas[0], cluster.fallbacks[0]]
     cluster.cut_off(small)
     cluster.add(cluster.program(*cluster.besides(*small)), timeout_s=4)
@@ -345,6 +364,7 @@ def summary_on_the_small_side(cluster: CounterCluster) -> None:
     cluster.summarise(*small)
     cluster.unite()
     cluster.settle()
+    cluster.kill(cluster.fallbacks[1])
     cluster.read(r=3, is_final=True)
 
 
@@ -353,10 +373,49 @@ def summary_from_the_future(cluster: CounterCluster) -> None:
     cluster.add()
     cluster.summarise(ahead_ms=HOUR_MS)
     cluster.add()
-    cluster.kill(cluster.fallbacks[0])  # or the reader would seal the counter, which ends the summary
-    cluster.wait(ENDED_S)
     cluster.read()
-    cluster.heal()
+
+
+# ---- rate limits
+
+
+def _limiter(program: Counting, history: CounterHistory, calls: int, counts: list[int]) -> Script[None]:
+    for _ in range(calls):
+        count = yield from program.add_and_get(history)
+        counts.append(count or 0)
+
+
+def limiter_at_the_end_of_a_window(cluster: CounterCluster) -> None:
+    """An increment goes to one window, and its read begins in the next. It gets the count of the first."""
+    cluster.use(Tuning(), 2000)
+    program = cluster.program()
+    cluster.add(program)
+    for host in cluster.hosts:
+        host.slow = 100
+    cluster.wait((-memory_of(program.core).time() % 2000 - 5) / 1000)
+    program.finish(program.add_and_get(cluster.counted))
+
+
+def limiter_in_a_burst(cluster: CounterCluster) -> None:
+    """Twenty tasks of one program share their puts. Each gets a count of its own, so a limit of 5 admits five."""
+    program = cluster.program()
+    counts: list[int] = []
+    tasks = [program.spawn(_limiter(program, cluster.counted, 1, counts)) for _ in range(20)]
+    cluster.until(lambda: all(task.done for task in tasks), "the calls end")
+    cluster.expect(sorted(counts) == list(range(1, 21)), f"the counts differ: {sorted(counts)}")
+
+
+@shaped(nodes=3)
+def limiter_while_a_node_fails(cluster: CounterCluster) -> None:
+    """Three programs with four tasks each share a limiter, whose first replica dies. No call fails."""
+    cluster.use(Tuning(), 600_000)
+    counts: list[int] = []
+    programs = [cluster.program() for _ in range(3)]
+    tasks = [program.spawn(_limiter(program, cluster.counted, 8, counts)) for program in programs * 4]
+    cluster.as_soon_as(lambda: len(counts) > 30, "a third of the calls end")
+    cluster.kill(cluster.replicas[0])
+    cluster.until(lambda: all(task.done for task in tasks), "the calls end")
+    cluster.expect(all(counts), "each call gets a count")
 
 
 # ---- eras

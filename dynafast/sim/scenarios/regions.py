@@ -18,7 +18,7 @@ from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.network import Network
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, expect_outcome, shaped
-from dynafast.sim.workloads.counters import LARGE_PAGES, Counting
+from dynafast.sim.workloads.counters import LARGE_PAGES, Counting, summarise
 from dynafast.sim.workloads.programs import Begin, Program
 
 DISTANCE_MS = 40
@@ -424,7 +424,7 @@ def address_moves_to_another_region(cluster: ScenarioCluster) -> None:
 
 @two_regions
 def counter_in_a_cut(cluster: ScenarioCluster) -> None:
-    """The west reads a counter with many ended lanes while it is cut off. That must hide no increment of the east."""
+    """The west gets a summary of a counter while it is cut off. That must hide no increment of the east."""
     history = CounterHistory(cluster.sim, Series(b"views", 0, LARGE_PAGES))
     east, west = (Counting(cluster.sim, f"counting{region}", region=region) for region in (EAST, WEST))
     cluster.wait(3)
@@ -434,7 +434,7 @@ def counter_in_a_cut(cluster: ScenarioCluster) -> None:
         west.core.counters = None
         west.finish(west.add(history, timeout_s=0.5))
     cluster.wait(7)
-    west.finish(west.read(history))
+    west.call(partial(summarise, series=history.series, options={}))
     cluster.kill(_in(cluster, EAST)[-1])  # while a member is down, no seal can correct a summary
     cluster.unite()
     cluster.wait(10)

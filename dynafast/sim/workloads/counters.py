@@ -9,9 +9,11 @@ from functools import partial
 from random import Random
 
 from dynafast.client.calls import Call
-from dynafast.client.counters import calls, folding
-from dynafast.client.counters.layout import CounterWindow, Series, Tuning
-from dynafast.client.counters.requests import CounterSteps, Options, View, prepare
+from dynafast.client.counters import calls, folding, layout
+from dynafast.client.counters.layout import BASE, CounterWindow, Series, StoredFold, Tuning
+from dynafast.client.counters.memory import memory_of
+from dynafast.client.counters.reading import survey
+from dynafast.client.counters.requests import CounterSteps, Options, View, prepare, put
 from dynafast.errors import DynafastError, WriteUncertainError
 from dynafast.sim.checks.counters import CounterHistory
 from dynafast.sim.checks.history import ViolationError
@@ -40,6 +42,7 @@ LATE_NS = 2 * SECOND  # for which it continues afterwards
 LOSING = frozenset({"wipe", "remove", "replace", "lose_host", "lose_zone", "lose_region"})
 LOSING_UNSYNCED = frozenset({"power", "bad_flush"})
 FOLDS_MAX = 100  # in the last check of a window
+FOLDING_READS = 10  # by new clients, of which one must get a counter folded
 SETBACK_MS = 600_000
 
 
@@ -51,12 +54,28 @@ class Counting(Program):
         increment = history.begin_increment(sign)
         try:
             begin = _within(timeout_s, lambda call: calls.add(call, history.series, increment.amount, options))
-            window, written = yield from self.calling(begin)
+            added = yield from self.calling(begin)
         except DynafastError as error:
             history.fail(increment, is_uncertain=isinstance(error, WriteUncertainError))
         else:
-            history.acknowledge(increment, written, window, region=self.region)
+            history.acknowledge(increment, added.written, added.window, region=self.region)
         return increment.outcome
+
+    def add_and_get(self, history: CounterHistory, timeout_s: float = 5, **options: object) -> Script[int | None]:
+        """Add as a rate limiter does. Return how many increments the count has, or None after an error."""
+        increment = history.begin_increment(1)
+        begin = partial(
+            calls.add_and_read, series=history.series, amount=increment.amount, reads=options, writes=options
+        )
+        try:
+            added, view = yield from self.calling(_within(timeout_s, begin))
+        except DynafastError as error:
+            history.fail(increment, is_uncertain=isinstance(error, WriteUncertainError))
+            return None
+        history.acknowledge(increment, added.written, added.window, region=self.region)
+        history.check_limit(increment, view, region=self.region)
+        history.check(view, increment.began_ns, region=self.region)
+        return int(view.value().bit_count())
 
     def read(self, history: CounterHistory, *, is_final: bool = False, **options: object) -> Script[View]:
         """Read the counter, which may fold it, and check its value."""
@@ -76,6 +95,20 @@ class Counting(Program):
             history.acknowledge(reset, written, region=self.region)
         return reset.outcome
 
+    def check_fold(self, history: CounterHistory) -> Script[None]:
+        """Check that short-lived clients fold a counter, in a cluster that has converged."""
+        first: View | None = None
+        for _ in range(FOLDING_READS):
+            self.core.counters = None
+            view = yield from self.read(history, is_final=True)
+            first = first or view
+            if view.base != first.base or not folding.is_due(view):
+                return
+            yield Sleep(SECOND)
+        raise ViolationError(
+            "counter-serves", f"{FOLDING_READS} new clients have read a counter, and none has folded it"
+        )
+
     def finish(self, script: Script[object]) -> object:
         """Run the world until a script has ended, and return its result. It must not fail."""
         task = self.spawn(script)
@@ -94,13 +127,13 @@ class Counting(Program):
             yield from self._check_window(history, series.window_at(start))
 
     def _check_window(self, history: CounterHistory, window: CounterWindow) -> Script[None]:
-        """Read a window before and after each seal. It must be exact once no summary is left."""
+        """Read a window before and after each seal. It must always be exact."""
         has_work = history.series.folds
         for _ in range(FOLDS_MAX):
             began_ns = self._world.now
             view = yield from self.calling(partial(calls.read_window, window=window))
-            history.check(view, began_ns, is_final=not view.has_summary(), region=self.region)
-            if not (has_work or view.has_summary()):
+            history.check(view, began_ns, is_final=True, region=self.region)
+            if not has_work:
                 return
             horizon = yield from self.calling(folding.ask_horizon)
             if horizon is None:
@@ -109,6 +142,20 @@ class Counting(Program):
                 with suppress(DynafastError):
                     has_work = yield from self.calling(partial(folding.seal, window=window, horizon=horizon))
         raise ViolationError("counter-serves", f"{window.id!r} cannot be sealed in a cluster that has converged")
+
+
+def summarise(call: Call, series: Series, options: Options, *, ahead_ms: int = 0) -> CounterSteps[None]:
+    """Write a summary, as clients of release 0.4.0 do in an outage. It covers the ended lanes that a read shows."""
+    yield from prepare(call, series)
+    window = series.window_at(memory_of(call._core).time())
+    view, _ = yield from survey(call, window, options)
+    cut = view.time + ahead_ms - series.tuning.margin_ms
+    base: dict[str, StoredFold] = {}
+    for era in sorted({memory_of(call._core).era, *view.base, *(lane.era for lane in view.lanes)}):
+        one = view.fold(era)
+        total = one.total + view.sum(era, one.sealed, cut)
+        base[era] = layout.as_stored(one)._replace(cut=max(cut, one.sealed), total=total)
+    yield from put(call, window, window.prefix + BASE, layout.encode(base), view.base_context, options)
 
 
 def _within(timeout_s: float, begin: Callable[[Call], CounterSteps[object]]) -> Begin:
@@ -162,18 +209,35 @@ class CounterUsers:
         if rng.random() < 0.1:  # as if the process had ended, and another one had started
             program.core.counters = None
         chance = rng.random()
-        if chance < 0.65:
-            timeout_s = rng.choice([0.1, 0.3, 1.0]) + 0.008 * sim.options.distance_ms
+        timeout_s = rng.choice([0.1, 0.3, 1.0]) + 0.008 * sim.options.distance_ms
+        if chance < 0.45:
             yield from program.add(history, rng.choice([1, 1, -1]), timeout_s, **options)
+        elif chance < 0.65:
+            yield from self._near_end_of_window(program, history.series, rng)
+            yield from program.add_and_get(history, 2 * timeout_s, **options)
         elif chance < 0.8 and history is self._histories[1] and program.region == history.region:
             yield from program.reset(history)
+        elif chance > 0.93 and history.series.folds:
+            # A summary that reaches into open lanes lacks increments even without a split.
+            ahead_ms = rng.choice([0, 2 * history.series.tuning.margin_ms])
+            begin = partial(summarise, series=history.series, options=folding.STRICT, ahead_ms=ahead_ms)
+            with suppress(DynafastError):
+                yield from program.calling(begin)
         else:
             with suppress(DynafastError):
                 yield from program.read(history, is_final=False, **options)
 
+    def _near_end_of_window(self, program: Counting, series: Series, rng: Random) -> Script[None]:
+        """If a window ends soon, wait until just before that."""
+        if series.length_ms and program.core.time:
+            left_ms = -memory_of(program.core).time() % series.length_ms
+            if left_ms <= 1000:
+                yield Sleep(max(0, left_ms - rng.randint(1, 3)) * MS)
+
     def check(self) -> None:
         """Read all counters from the converged cluster, before and after a seal."""
         program = Counting(self._sim, "last counting")
+        program.finish(program.check_fold(self._histories[0]))
         for history in self._histories:
             program.finish(program.check_windows(history))
         program.stop()
