@@ -5,6 +5,8 @@ would find no data, and its writes would be lost. So the client connects to all 
 cluster ids in their hellos. Once one node has responded, the others get `STRAGGLER_S` seconds. If a later hello names
 another cluster, the core asks for a new probe.
 
+If the addresses lead to several regions, the first probe also chooses among them.
+
 May not: touch a socket, a clock or a random source; wait.
 """
 
@@ -56,6 +58,8 @@ cdef class Probe:
         for link in silent:
             self.core.set_back(link.address, "did not accept the connection in time")
         if greeted:
+            if self.core.cluster is None:
+                _choose_region(self.core, greeted)
             self.core.agree(greeted[0])
         else:
             self.failure = self.unreached()
@@ -87,3 +91,20 @@ cdef class Probe:
                 return link.failure
         link = self.links[len(self.links) - 1]
         return link.failure or NotReachedError(f"{link.address} did not accept the connection in time")
+
+
+cdef int _choose_region(Core core, list greeted) except -1:
+    """Take the region of the client's zone, if one of its nodes has responded. Otherwise the first to respond stays.
+
+    The client must not have sent a request yet, since another region could lack its writes.
+    """
+    cdef Link link
+    for link in greeted:
+        if core.zone is not None and link.region is not None and core.zone.startswith(link.region):
+            core.region = link.region
+            break
+
+    # Until the client has read the ring, it asks its addresses in their order.
+    remote = {link.address for link in greeted if link.region != core.region}
+    core.seeds = tuple(sorted(core.seeds, key=remote.__contains__))
+    return 0

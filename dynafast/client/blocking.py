@@ -63,6 +63,7 @@ class Client(Lifecycle):
         token: for ``tls://`` addresses: what gives the client its rights; ``dynafast certs token`` makes one. If tokens
             are replaced before they expire: a function that returns the present one, and takes no time.
         zone: the zone in which this program runs. Requests go to the key's replica in that zone, if there is one.
+            If the addresses lead to several regions, the client takes that of its zone.
         r, w, pr, pw, dw, sloppy, degrade: defaults for every call on ordinary keys and items that takes such an option,
             and is given None. `get` and `put` explain them. Atomic keys, the change feed and backups ignore them.
 
