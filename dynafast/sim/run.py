@@ -24,6 +24,7 @@ from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks import derived, excuses, invariants, waiting
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.checks.regions import RegionWatch
 from dynafast.sim.checks.tolerance import ToleranceWatch
 from dynafast.sim.coverage import rules, watching
 from dynafast.sim.draw import draw
@@ -166,6 +167,7 @@ class Simulation(SimulatedCluster):
         self._clients += [task for crowd in self._crowds for task in crowd.tasks]
         self.begin_faults()
         ToleranceWatch(self).watch()
+        RegionWatch(self).watch()
         if not self.options.workloads:  # those account for every key
             AvailabilityWatch(self).watch()
         if self.format < NEW_FORMAT:

@@ -220,7 +220,7 @@ class FailureDetector(BackgroundTask):
             self.runner.component(Doubt).hear(watch.peer, result, requested_ns)
             self.runner.component(HintReports).hear(watch.peer, result, requested_ns)
             if "ages" in result:
-                self.runner.component(RegionLag).hear(watch.peer, result["ages"], requested_ns)
+                self.runner.component(RegionLag).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
         self.runner.call(watch.peer, Op.PING, [], RESPONSE_MS, done)

@@ -1,31 +1,47 @@
 """Tells how stale each region is: for how long it may have been missing the writes of other regions.
 
-A node's *lag* is the age of the latest moment up to which it has all writes that remote nodes have coordinated. Each
-remote peer gives two kinds of evidence in its responses to heartbeats:
+A node's *lag* is the age of the latest moment up to which it has all writes that other regions have acknowledged
+(module `arrivals`). Each remote peer gives two kinds of evidence in its responses to heartbeats:
 
 * The peer's own heartbeats travel behind its writes. So once one has arrived, the writes before it have arrived too.
-  That counts only while the peer keeps no hints for this node, and has not *missed* a write since the last repair.
+  That counts only while the peer keeps no hints for this region, and has not *missed* a write since the last repair.
   A peer misses a write if it cannot keep a hint, and may have missed some whenever it starts.
 * Anti-entropy has compared or repaired all partitions that the two nodes share.
 
-A peer that is down does not count while others of its region respond, since those have its acknowledged writes too.
-A region's lag is the largest among its nodes. It is an upper bound: heartbeats alone keep it near half a second.
+A region's lag is the largest among its nodes, apart from unreachable ones whose keys all have another replica. It is an
+upper bound: heartbeats alone keep it near half a second. Each node saves what it knows of all regions, so that a
+restart does not reset their lag, and a new node begins with what its peers know.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
+from dynafast._ext.codec import dumps, loads
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
-from dynafast.core.cluster.entries import Entry
+from dynafast.core.cluster.entries import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.health.arrivals import NEVER_NS, Arrivals, Evidence
 from dynafast.protocol import Status, is_uint
+from dynafast.storage.interface import Batch, Family
 
 MS = 1_000_000
+LOOK_NS = 1_000 * MS  # between two updates of what is remembered
+SAVE_NS = 60_000 * MS  # between two saves
+
+_LAGS = b"regions.lags"  # the key of `_Saved` in the family META
+
+
+class _Saved(NamedTuple):
+    """The lag of each region, and what this node's clocks showed at that moment."""
+
+    lags_ms: list[int]
+    steady_ms: int
+    system_ms: int
 
 
 class RegionLag(BackgroundTask):
-    """Adds ``regions`` to STATUS. All times are those of this node, and count from its start at the earliest.
+    """Adds ``regions`` to STATUS. All times are those of this node.
 
     Attributes:
         repaired_ns: returns up to when this node and a peer have exchanged all records, or None. Anti-entropy sets it.
@@ -35,80 +51,199 @@ class RegionLag(BackgroundTask):
         super().__init__(cluster, runner)
         self.repaired_ns: Callable[[Peer], int | None] = lambda _peer: None
         self._started_ns = 0
-        self._received_ns: dict[Peer, int] = {}  # remote peer -> up to when this node has all of its writes
+        self._next_look_ns = 0
+        self._next_save_ns = 0
+        self._arrivals = {region: Arrivals() for region in range(len(cluster.facts.regions))}
+        self._arrivals.pop(cluster.region, None)
         self._told_ns: dict[Peer, int] = {}  # peer -> up to when it has all remote writes, as it last said
+        self._known_ns = [NEVER_NS] * len(cluster.facts.regions)  # up to when each region has all writes
+        saved = cluster.store.read(Family.META, _LAGS) if cluster.facts.regions else None
+        self._saved = None if saved is None else _Saved(*loads(saved))  # by an earlier start
+        self._saved_ns = 0  # when that was
 
     def tick(self, now_ns: int) -> None:
-        """Note when this node has started."""
-        self._started_ns = self._started_ns or now_ns
+        """Note when this node has started, and remember the lag of each region."""
+        if not self._started_ns:
+            self._started_ns = self._saved_ns = now_ns
+            self.changed(set())
+        if self._saved is not None:
+            self._date_save(self._saved, now_ns)
+        if self.cluster.facts.regions and self.cluster.clock.verified and now_ns >= self._next_look_ns:
+            self._remember(now_ns)
 
-    def report(self, to: Peer) -> dict[str, int | None]:
+    def changed(self, _partitions: set[int]) -> None:
+        """See `Component`."""
+        if not self._started_ns:
+            return
+        for region, arrivals in self._arrivals.items():
+            peers = self._peers(region)
+            if arrivals.members and not peers:
+                for other in self._arrivals.values():
+                    other.take_over(arrivals, self.runner.now_ns)
+            arrivals.set_members(peers, self.runner.now_ns)
+
+    # ---- what peers exchange
+
+    def report(self, to: Peer) -> dict[str, object]:
         """Return what the response to a heartbeat tells the peer *to*. Each value is an age in milliseconds."""
         times: dict[str, int | None] = {"lag": self._complete_ns()}
         if to.remote:
             times["sent"] = None if self._has_hints(to) else self.runner.progress.flows[to.id].echoed_ns or None
             times["missed"] = self._missed_ns(to)
             times["repaired"] = self.repaired_ns(to)
-        return {name: None if ns is None else max(0, self.runner.now_ns - ns) // MS for name, ns in times.items()}
+        ages: dict[str, object] = {name: self._age_ms(ns) for name, ns in times.items()}
+        if to not in self._told_ns or not to.usable:
+            # The peer may be new.
+            ages["regions"] = [self._age_ms(self._region_complete_ns(region)) for region in range(len(self._known_ns))]
+        return ages
 
-    def hear(self, peer: Peer, report: Any, requested_ns: int) -> None:
-        """Take the `report` of a peer, which has responded to the heartbeat that was sent at *requested_ns*."""
+    def hear(self, peer: Peer, response: dict[str, Any], requested_ns: int) -> None:
+        """Take the response of a peer to the heartbeat that was sent at *requested_ns*."""
+        report = response["ages"]
         if not isinstance(report, dict):
             return
         ages = {name: age * MS for name, age in report.items() if is_uint(age)}
         if "lag" in ages:
             self._told_ns[peer] = requested_ns - ages["lag"]
-        if not peer.remote or "missed" not in ages:
+        else:
+            self._told_ns.pop(peer, None)
+        if not self._is_informed() and self._started_ns:
+            self._inherit(report.get("regions"), requested_ns)
+        for arrivals in self._arrivals.values():
+            if (evidence := arrivals.members.get(peer)) is not None:
+                if self._is_drained(peer, response.get("hinted", [])):
+                    evidence.drained_ns = requested_ns
+                self._take_ages(peer, evidence, ages, requested_ns)
+                arrivals.update(self.cluster.facts.write_quorum, self.runner.now_ns)
+
+    def _take_ages(self, peer: Peer, evidence: Evidence, ages: dict[str, int], requested_ns: int) -> None:
+        if "missed" not in ages:
             return
-        if "repaired" in ages:  # the peer's own times can be compared exactly
-            repaired_ns, has_missed = requested_ns - ages["repaired"], ages["missed"] < ages["repaired"]
+        if "repaired" in ages:
+            # The peer's own times can be compared exactly.
+            repaired_ns = requested_ns - ages["repaired"]
+            has_missed = ages["missed"] < ages["repaired"]
         elif (compared_ns := self.repaired_ns(peer)) is not None:
-            repaired_ns, has_missed = compared_ns, compared_ns < self.runner.now_ns - ages["missed"]
+            repaired_ns = compared_ns
+            has_missed = compared_ns < self.runner.now_ns - ages["missed"]
         else:
             return
-        sent_ns = requested_ns - ages["sent"] if "sent" in ages and not has_missed else 0
-        self._received_ns[peer] = max(self._received_ns.get(peer, 0), repaired_ns, sent_ns)
+        evidence.repaired_ns = max(evidence.repaired_ns, repaired_ns)
+        evidence.sent_ns = max(evidence.sent_ns, repaired_ns)
+        if "sent" in ages and not has_missed:
+            evidence.sent_ns = max(evidence.sent_ns, requested_ns - ages["sent"])
+
+    def _has_hints(self, peer: Peer) -> bool:
+        return self._concerns_region(peer, list(self.cluster.replica.hints.pending))
+
+    def _is_drained(self, peer: Peer, hinted: object) -> bool:
+        """Whether a peer with hints for the *hinted* nodes holds no write that a reachable replica beside it lacks."""
+        return isinstance(hinted, list) and all(map(is_node_id, hinted)) and not self._concerns_region(peer, hinted)
+
+    def _concerns_region(self, peer: Peer, targets: list[bytes]) -> bool:
+        """Whether hints for some *targets* may be on their way to a peer, or to a reachable node of its region.
+
+        A hint passes to the present replicas if its target has given its seat away, or is no member any more.
+        """
+        cluster = self.cluster
+        if peer.id in targets or not all(map(cluster.membership.is_member, [peer.id, *targets])):
+            return True
+        region = self._region_of(peer.id)
+        return any(self._region_of(id) == region and cluster.peers[id].usable for id in targets)
+
+    def _missed_ns(self, peer: Peer) -> int:
+        return max(peer.missed_ns, self._started_ns)
+
+    # ---- the lag
 
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
         if not self.cluster.facts.regions:
             return {}
-        rows = [self._row(name, members) for name, members in self._members().items()]
-        return {"regions": rows}
+        return {"regions": [self._row(region, name) for region, name in enumerate(self.cluster.facts.regions)]}
 
-    def _has_hints(self, peer: Peer) -> bool:
-        return peer.id in self.cluster.replica.hints.pending
+    def _region_of(self, id: bytes) -> int:
+        return self.cluster.facts.region_of(self.cluster.membership.entries[id].zone)
 
-    def _missed_ns(self, peer: Peer) -> int:
-        return max(peer.missed_ns, self._started_ns)
+    def _members(self, region: int) -> list[Entry]:
+        return [entry for entry in self.cluster.members() if self.cluster.facts.region_of(entry.zone) == region]
 
-    def _members(self) -> dict[str, list[Entry]]:
-        facts = self.cluster.facts
-        members: dict[str, list[Entry]] = {name: [] for name in facts.regions}
-        for entry in self.cluster.members():
-            members[facts.regions[facts.region_of(entry.zone)]].append(entry)
-        return members
+    def _peers(self, region: int) -> list[Peer]:
+        return [self.cluster.peers[entry.id] for entry in self._members(region)]
 
-    def _serving(self, members: list[Entry]) -> list[Peer]:
-        return [self.cluster.peers[entry.id] for entry in members if entry.status is not Status.JOINING]
+    def _serving(self, region: int) -> list[Peer]:
+        return [self.cluster.peers[entry.id] for entry in self._members(region) if entry.status is not Status.JOINING]
 
     def _complete_ns(self) -> int:
         """Return up to when this node has the writes of all other regions."""
-        regions = [self._serving(members) for members in self._members().values()]
-        times = [self._of_region(peers, self._received_ns) for peers in regions if peers and peers[0].remote]
-        return min(times, default=self.runner.now_ns)
+        if not self._started_ns:
+            return self._remembered_ns(self.cluster.region)
+        times = [arrivals.complete_ns for arrivals in self._arrivals.values() if arrivals.members]
+        return max(min(times, default=self.runner.now_ns), self._remembered_ns(self.cluster.region))
 
-    def _of_region(self, peers: list[Peer], times: dict[Peer, int]) -> int:
-        """Return the earliest of the *times* of a region's reachable nodes, or else the last that any node had."""
-        known = {peer: times.get(peer) or self._started_ns for peer in peers}
-        return min((ns for peer, ns in known.items() if peer.usable), default=max(known.values()))
+    def _region_complete_ns(self, region: int) -> int:
+        """Return up to when a region has the writes of all others."""
+        peers = self._serving(region) or self._peers(region)
+        times = {peer: self._complete_ns() if peer.me else self._told_ns.get(peer, NEVER_NS) for peer in peers}
+        excused = self._spare_hosts(times)
+        counted = [ns for peer, ns in times.items() if peer.usable or peer.host not in excused]
+        return max(min(counted, default=self.runner.now_ns), self._remembered_ns(region))
 
-    def _row(self, name: str, members: list[Entry]) -> dict[str, object]:
-        cluster, serving = self.cluster, self._serving(members)
-        hosts, reached = len({entry.host for entry in members}), len({peer.host for peer in serving if peer.usable})
-        needed = min(max(cluster.facts.read_quorum, cluster.facts.write_quorum), hosts)
-        lag_s = None
-        if serving:
-            complete_ns = self._of_region(serving, self._told_ns | {cluster.me: self._complete_ns()})
-            lag_s = round(max(0, self.runner.now_ns - complete_ns) / 1e9, 1)
+    def _spare_hosts(self, times: dict[Peer, int]) -> list[int]:
+        """Return the stalest unreachable hosts of a region, but too few to have all replicas of a key."""
+        unreachable = sorted((peer for peer in times if not peer.usable), key=times.__getitem__)
+        copies = min(self.cluster.facts.local_replicas, len({peer.host for peer in times}))
+        return list(dict.fromkeys(peer.host for peer in unreachable))[: copies - 1]
+
+    def _row(self, region: int, name: str) -> dict[str, object]:
+        facts = self.cluster.facts
+        serving = self._serving(region)
+        hosts = len({entry.host for entry in self._members(region)})
+        reached = len({peer.host for peer in serving if peer.usable})
+        needed = min(max(facts.read_quorum, facts.write_quorum), hosts)
+        lag_ms = self._age_ms(self._region_complete_ns(region)) if serving else None
+        lag_s = None if lag_ms is None else round(lag_ms / 1000, 1)
         return {"name": name, "hosts": hosts, "reached": reached, "ready": 0 < needed <= reached, "lag_seconds": lag_s}
+
+    # ---- what is remembered
+
+    def _remember(self, now_ns: int) -> None:
+        self._next_look_ns = now_ns + LOOK_NS
+        self._known_ns = [self._region_complete_ns(region) for region in range(len(self._known_ns))]
+        if now_ns >= self._next_save_ns and NEVER_NS not in self._known_ns:
+            self._next_save_ns = now_ns + SAVE_NS
+            self._save([(now_ns - ns) // MS for ns in self._known_ns])
+
+    def _save(self, lags_ms: list[int]) -> None:
+        clock = self.cluster.clock
+        batch = Batch()
+        batch.put(Family.META, _LAGS, dumps([lags_ms, clock.steady_ms, clock.system_ms]))
+        self.cluster.store.write(batch)
+        self.runner.after_sync(lambda: None)
+
+    def _inherit(self, ages_ms: object, requested_ns: int) -> None:
+        """Begin with what a peer knows of each region. Release 0.4.0 does not say, and counts from the start."""
+        if not isinstance(ages_ms, list) or len(ages_ms) != len(self._known_ns):
+            self._known_ns = [self._started_ns] * len(self._known_ns)
+        else:
+            told_ns = [requested_ns - age * MS if is_uint(age) else NEVER_NS for age in ages_ms]
+            self._known_ns = list(map(max, self._known_ns, told_ns))
+
+    def _remembered_ns(self, region: int) -> int:
+        """Return up to when this node, or an earlier start of it, has known a region to have all writes."""
+        if self._saved is None or not self._started_ns:
+            return self._known_ns[region]
+        return max(self._known_ns[region], self._saved_ns - self._saved.lags_ms[region] * MS)
+
+    def _date_save(self, saved: _Saved, now_ns: int) -> None:
+        """Work out when the last start saved. Either clock may have lost the downtime, so the longer one counts."""
+        clock = self.cluster.clock
+        elapsed_ms = max(clock.steady_ms - saved.steady_ms, clock.system_ms - saved.system_ms, 0)
+        self._saved_ns = min(self._saved_ns, now_ns - elapsed_ms * MS)
+
+    def _is_informed(self) -> bool:
+        """Whether this node has a bound for the lag of every region. A new one has none."""
+        return self._saved is not None or NEVER_NS not in self._known_ns
+
+    def _age_ms(self, time_ns: int | None) -> int | None:
+        return None if time_ns is None or time_ns == NEVER_NS else max(0, self.runner.now_ns - time_ns) // MS

@@ -11,6 +11,8 @@ the two. These are the rules:
    no requests until ``dynafast reset-clock`` has been run on its data directory.
 5. Each such reset begins a new *era*, and every node adopts the highest era that it hears of. Counters need that to
    tell the times before a reset from the same times after it.
+6. A region serves alone, so its hosts may advance an unverified clock among themselves. That verifies nothing. If they
+   were wrong by over a minute, rule 4 stops them. A smaller error spreads with the timestamps of their writes.
 
 A report takes time to arrive, so it can only understate a clock. Following reports therefore does not speed time up.
 """
@@ -82,6 +84,7 @@ class Timekeeper(BackgroundTask):
         self._clock = cluster.clock
         self._reports: dict[bytes, _ClockReport] = {}
         self._hosts = 0
+        self._region: set[str] = set()  # the hosts of this node's region; none without regions
         self._started_ns = self._counted_ns = self._saved_ns = 0
         self._proposed_ns: int | None = None  # when most hosts first voted for a large step
         self._settled_ms: int | None = None  # steady time minus monotonic time, without the latest steps
@@ -93,6 +96,8 @@ class Timekeeper(BackgroundTask):
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
         """See `Component`."""
         self._hosts = len({entry.host for entry in self.cluster.members()})
+        if self.cluster.facts.regions:
+            self._region = {entry.host for entry in self.cluster.local_members()}
         self._clock.alone = self._hosts == 1
         if self._clock.alone:
             self._clock.verified, self._clock.ahead = True, False
@@ -143,6 +148,8 @@ class Timekeeper(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Count the votes, log what has changed, and save the time."""
+        # This is due as soon as the node begins to serve.
+        self._follow_region()
         if self._counted_ns and now_ns < self._counted_ns + VOTE_NS:
             return
         self._check_gap()
@@ -167,6 +174,7 @@ class Timekeeper(BackgroundTask):
         agreed = self._majority(0)
         if not clock.verified:
             self._verify(agreed)
+            self._follow_region()
         elif agreed is None or agreed.low_ms <= clock.steady_ms + LARGE_MS:
             self._proposed_ns = None
             clock.step(0 if agreed is None else agreed.low_ms)
@@ -178,17 +186,41 @@ class Timekeeper(BackgroundTask):
 
     def _majority(self, since_ns: int) -> _Majority | None:
         """Count the votes in the reports that were requested since *since_ns*; None if most hosts have not voted."""
+        most = self._hosts // 2 + 1
+        ordered = sorted(self._votes(since_ns).values())
+        if len(ordered) < most:
+            return None
+        low_ms, high_ms = ordered[-most], ordered[most - 1]
+        return _Majority(low_ms, is_decisive=len(ordered) == self._hosts or high_ms - low_ms <= MAX_OFFSET_MS)
+
+    def _votes(self, since_ns: int) -> dict[str, int]:
+        """Return the vote of this host, and of each that has reported since *since_ns*."""
         clock, entries, now_ns = self._clock, self.cluster.membership.entries, self.runner.now_ns
         votes = {self.cluster.own.host: max(clock.steady_ms, clock.system_ms)}
         for id, report in self._reports.items():
             entry = entries.get(id)
             if entry is not None and entry.member and report.requested_ns >= since_ns:
                 votes[entry.host] = max(votes.get(entry.host, 0), (report.vote_ns + now_ns) // MS)
-        most, ordered = self._hosts // 2 + 1, sorted(votes.values())
-        if len(ordered) < most:
-            return None
-        low_ms, high_ms = ordered[-most], ordered[most - 1]
-        return _Majority(low_ms, is_decisive=len(ordered) == self._hosts or high_ms - low_ms <= MAX_OFFSET_MS)
+        return votes
+
+    def _follow_region(self) -> None:
+        """Rule 6: advance an unverified clock to the latest time that most hosts of its region vote for."""
+        clock = self._clock
+        if not self._region or clock.verified or clock.ahead or self._awaits_peers():
+            return
+        votes = self._votes(self.runner.now_ns - FRESH_NS)
+        ordered = sorted(vote_ms for host, vote_ms in votes.items() if host in self._region)
+        most = len(self._region) // 2 + 1
+        if len(ordered) >= most:
+            self._step(self._within_own_vote(ordered[-most]))
+
+    def _awaits_peers(self) -> bool:
+        """Whether other regions may be about to respond. They come first, in case this region's clocks are wrong."""
+        return self.runner.requests.starting
+
+    def _within_own_vote(self, steady_ms: int) -> int:
+        """Limit a step to the system clock. Otherwise two wrong clocks of three would give the cluster three votes."""
+        return min(steady_ms, self._clock.system_ms)
 
     def _verify(self, agreed: _Majority | None) -> None:
         clock, now_ns = self._clock, self.runner.now_ns

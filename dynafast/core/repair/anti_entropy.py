@@ -123,6 +123,9 @@ class AntiEntropy(BackgroundTask):
         None: this node does not know, for example because the peer does the comparing.
         """
         pair = self._pairs.get(peer.id)
+        if pair is not None and pair.agreed == self._sequences(peer):
+            # Neither store has changed up to the last heartbeat, so no comparison is due.
+            return max(pair.compared_ns, self.runner.progress.flows[peer.id].echoed_ns)
         if pair is not None:
             return min(pair.equal_ns.values(), default=pair.compared_ns) or None
         shares_nothing = _works_for(self.cluster.own.id, peer.id) and not self._outdated
@@ -158,9 +161,13 @@ class AntiEntropy(BackgroundTask):
 
     # ---- roots
 
+    def _sequences(self, peer: Peer) -> tuple[int, int | None]:
+        """Return how often the records of this node and of *peer* have changed; None if the peer has not said."""
+        report = self.cluster.reports.get(peer.id)
+        return self.cluster.replica.journal.last, None if report is None else report.sequence
+
     def _compare(self, pair: Pair) -> None:
-        report = self.cluster.reports.get(pair.peer.id)
-        ours, theirs = self.cluster.replica.journal.last, None if report is None else report.sequence
+        ours, theirs = self._sequences(pair.peer)
         if self._conversations.full:
             return
         pair.next_ns = self.runner.now_ns + self.runner.jitter(pair.period_ns)

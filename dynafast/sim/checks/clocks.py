@@ -2,14 +2,17 @@
 
 The times here are *offsets* from the true time of the simulation, in nanoseconds. Histories allow only for the offsets
 that nodes really had while a value lived. Each process checks at every tick that its own is not `is_too_far_ahead`. So
-a wrong clock on a minority of the hosts excuses no early expiry at all.
+a wrong clock on a minority of the hosts excuses no early expiry at all, unless those are most hosts of a region.
 """
 
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from statistics import median_low
 from typing import Protocol
 
-from dynafast._ext.clock import from_ms, to_ms
+from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
+from dynafast.core.cluster.state import ClusterState
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
 
 SLACK_NS = 100 * MS  # smaller changes of an offset are not recorded
@@ -49,7 +52,10 @@ class ClockWatch:
         self._lowest_ns = NEVER  # of all spans
         self._leads: list[tuple[int, int]] = [(0, 0)]  # (since when at the earliest, highest offset of any node)
         self._fastest: dict[str, int] = {}  # host -> the highest offset that its system clock has had
+        self._system_ns: dict[str, int] = {}  # host -> the present offset of its system clock
+        self.stepped_back: set[str] = set()  # the hosts whose system clock has ever stepped back
         self._allowed_ns = 0
+        self._in_a_region_ns = 0  # the highest offset that most clocks of any region have had
         self._apart: list[tuple[int, int]] = []  # the periods in which offsets differed by CALM_NS or more
         self._apart_since_ns = NEVER  # the beginning of such a period that has not ended
 
@@ -90,6 +96,9 @@ class ClockWatch:
     def system_clock_set(self, host: str, offset_ns: int) -> None:
         """Record a step of a system clock."""
         self._fastest[host] = max(self._fastest.get(host, 0), offset_ns)
+        if offset_ns < self._system_ns.get(host, 0):
+            self.stepped_back.add(host)
+        self._system_ns[host] = offset_ns
 
     def allow(self, offset_ns: int) -> None:
         """Allow nodes a steady time this far ahead, also for scenarios that put one there on purpose."""
@@ -108,6 +117,27 @@ class ClockWatch:
         if len(fastest) > hosts // 2:
             self.allow(fastest[hosts // 2])
         return steady_ns > self._allowed_ns + LEAD_SLACK_NS
+
+    def allows_for_region(self, steady_ns: int, cluster: ClusterState) -> bool:
+        """Whether a node may have a steady time because the clocks of most hosts of one region have shown it.
+
+        An unverified node may if its own clock has too. Such a time is verified only if it is at most a minute ahead of
+        the cluster's, and then becomes the cluster's.
+        """
+        regions: defaultdict[int, Counter[str]] = defaultdict(Counter)
+        for entry in cluster.members():
+            hosts = regions[cluster.facts.region_of(entry.zone)]
+            hosts[entry.host] = max(hosts[entry.host], self._fastest.get(entry.name, 0))
+        for hosts in regions.values():
+            self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts.values()))
+
+        is_verified = cluster.clock.verified
+        limit_ns = self._allowed_ns + MAX_OFFSET_MS * MS if is_verified else self._fastest.get(cluster.own.name, 0)
+        if steady_ns > min(limit_ns, self._in_a_region_ns) + LEAD_SLACK_NS:
+            return False
+        if is_verified:
+            self.allow(steady_ns)
+        return True
 
     # ---- what histories ask
 

@@ -186,6 +186,7 @@ class KeyHistory:
         """Note that a client is about to send a write."""
         write = Write(len(self.writes), id, value, basis.covers, basis.seen, self.now, overwrite, ttl_ns=ttl_ns)
         write.follows = self.strict if self.ordered else 0
+        write.region = region
         if region != self.region:
             self.remote |= write.bit
         if ttl_ns:

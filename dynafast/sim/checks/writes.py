@@ -42,6 +42,8 @@ class Write:
     told: int = 0  # the latest time that its client or a system clock had at the acknowledgement
     resent: bool = False
     quorum: int = 0  # the W that its client asked for
+    region: int = 0  # that of its client
+    responded: int = 0  # how many replicas its receipt has counted
     copies: set[tuple[Dot, str]] = field(default_factory=set)  # see `KeyHistory.stored`
     stored_ns: int = 0  # when the last of these took effect; 0: none has
     stored_time: int = 0  # the latest timestamp by which they can be ordered

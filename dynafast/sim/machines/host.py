@@ -341,12 +341,12 @@ class Process:
 
     def at(self) -> None:
         """Tell the core the time."""
-        now = self._read_ns = self.world.now
+        now = self.read_ns = self.world.now
         self._at(now + self._offset_ns, EPOCH_MS + now // MS + self.host.skew_ms)
 
     def offset_ns(self) -> int:
         """See `Timed`."""
-        return offset_of(self._core.time, self._read_ns)
+        return offset_of(self._core.time, self.read_ns)
 
     def jump(self, by_ns: int) -> None:
         """Let the monotonic clock jump, as a faulty hypervisor does."""
@@ -358,8 +358,10 @@ class Process:
         before, self._time = self._time, self._core.time
         if self._time < before:
             raise ViolationError("time-advances", f"the time of {self.place} went back")
-        ahead_ns = (cluster.clock.steady_ms - EPOCH_MS) * MS - self._read_ns
+        ahead_ns = (cluster.clock.steady_ms - EPOCH_MS) * MS - self.read_ns
         if ahead_ns > SECOND and clocks.is_too_far_ahead(ahead_ns, len(cluster.members())):
+            if cluster.facts.regions and clocks.allows_for_region(ahead_ns, cluster):
+                return
             detail = f"{self.place} is {ahead_ns // SECOND} s ahead, which most clocks never were"
             raise ViolationError("time-is-agreed", detail)
 

@@ -195,6 +195,7 @@ class ScenarioCluster:
         answer = self._served(host, Op.PUT, key, value, basis.context, id, options or None)
         _, _, dot, _, context, receipt, write.told, versions = answer
         write.sent, write.quorum = options.get("time", dot[2]), receipt[0]
+        write.responded = receipt[1]
         strict = host.region == history.region and excuses.is_strict(self.sim, Op.PUT, receipt)
         judge.acknowledge(history, write, (dot[0], dot[1]), dot[2], strict=strict)
         self._sent.setdefault(key, [key, value, basis.context, id, {**options, "repeat": True, "time": dot[2]}])

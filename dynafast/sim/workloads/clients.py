@@ -507,6 +507,7 @@ class Client(Program):
             raise AssertionError("a write that never began was acknowledged")
         write.sent, write.told = self._request.first_sent, self.core.time
         write.quorum = options.get("w", self._sim.options.w)
+        write.responded = result.receipt.replicas
         judge.acknowledge(history, write, result.dot, result.time, strict=strict)
         invariants.check_receipt(self._sim, history, write, _listed(result.receipt))
 

@@ -1,0 +1,43 @@
+"""The injected bugs of the rule by which a region keeps the time alone."""
+
+from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
+
+TOO_FAR_AHEAD = ("time-is-agreed",)
+
+
+def _verifying(follow_region: Function, keeper: Timekeeper) -> None:
+    clock = keeper.cluster.clock
+    before_ms = clock.steady_ms
+    follow_region(keeper)
+    clock.verified |= clock.steady_ms > before_ms
+
+
+def _as_the_only_host(follow_region: Function, keeper: Timekeeper) -> None:
+    keeper._region &= {keeper.cluster.own.host}
+    follow_region(keeper)
+
+
+BUGS = {
+    "region-loses-downtime": Bug(
+        "region-restarts-alone",
+        ("region-keeps-time", *expecting("the right time")),
+        instead(Timekeeper, "_follow_region", nothing),
+    ),
+    "region-verifies-time": Bug(
+        "region-restarts-alone-a-year-ahead", TOO_FAR_AHEAD, around(Timekeeper, "_follow_region", _verifying)
+    ),
+    "region-votes-at-once": Bug(
+        "region-restarts-a-year-ahead",
+        expecting("the cluster's time"),
+        instead(Timekeeper, "_awaits_peers", lambda _: False),
+    ),
+    "one-host-speaks-for-region": Bug(
+        "one-wrong-clock-in-a-lone-region", TOO_FAR_AHEAD, around(Timekeeper, "_follow_region", _as_the_only_host)
+    ),
+    "region-multiplies-votes": Bug(
+        "half-of-the-clocks-are-wrong",
+        TOO_FAR_AHEAD,
+        instead(Timekeeper, "_within_own_vote", lambda _, steady_ms: steady_ms),
+    ),
+}

@@ -1,0 +1,137 @@
+"""Checks two promises of a cluster with regions, for as long as a run lasts.
+
+``lag-is-bound``: a region has every write that another one acknowledged longer ago than the lag that any node shows.
+``region-keeps-time``: an unverified node does not lose its downtime while it reaches most hosts of its region.
+"""
+
+from collections import Counter
+from typing import Any, NamedTuple, cast
+
+from dynafast.core.health.region_lag import RegionLag
+from dynafast.errors import CorruptRecordError
+from dynafast.sim.checks.history import KeyHistory, ViolationError
+from dynafast.sim.checks.writes import Write
+from dynafast.sim.faults.budget import Budget
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.disk import record_of, stored_as
+from dynafast.sim.machines.host import Host, Process
+from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
+
+LOOK_NS = 500 * MS
+ROUNDING_NS = 100 * MS  # of the lag in STATUS
+LOOKS_TO_CATCH_UP = 10  # in so many looks, a node hears the clocks of its region several times
+REPORT_DELAY_MS = 5000  # a report that is older does not count, and a younger one understates a clock by its age
+
+
+class _Missing(NamedTuple):
+    """An acknowledged write that a region has not been seen to have."""
+
+    history: KeyHistory
+    write: Write
+    region: int
+
+
+class RegionWatch:
+    """Looks at all nodes twice a second."""
+
+    def __init__(self, sim: SimulatedCluster) -> None:
+        self._sim = sim
+        self._noted: Counter[bytes] = Counter()  # key -> how many of its writes have been noted
+        self._missing: list[_Missing] = []
+        self._lives: Counter[str] = Counter()  # machine -> how often it had started at the last look
+        self._excused_ns = 0  # the lag need not cover the writes up to this time
+        self._behind: Counter[Process] = Counter()  # for how many looks in a row
+
+    def watch(self) -> None:
+        """Check now and from now on, if the cluster has regions."""
+        if self._sim.facts.regions:
+            awake = [host for host in self._sim.hosts if host.awake]
+            self._check_lags(awake)
+            self._check_clocks(awake)
+            self._sim.world.after(LOOK_NS, self.watch)
+
+    # ---- the lag
+
+    def _check_lags(self, hosts: list[Host]) -> None:
+        self._note_writes()
+        self._note_restarts()
+        self._missing = [one for one in self._missing if not (one.write.refused or self._has_arrived(one))]
+        due = [one for one in self._missing if self._is_promised(one) and self._has_replica(one)]
+        for host in hosts if due else ():
+            rows = cast(list[dict[str, Any]], host.node.runner.component(RegionLag).metrics()["regions"])
+            for one in due:
+                lag_s = rows[one.region]["lag_seconds"]
+                age_ns = host.running.read_ns - one.write.acked_ns
+                if lag_s is not None and age_ns > lag_s * SECOND + ROUNDING_NS and self._is_on_its_way(one):
+                    name = rows[one.region]["name"]
+                    detail = (
+                        f"{host.name} gives {name} a lag of {lag_s} s, but it lacks a write of {age_ns // MS} ms ago"
+                    )
+                    raise ViolationError("lag-is-bound", detail, one.history)
+
+    def _note_writes(self) -> None:
+        regions = range(self._sim.facts.region_count)
+        for history in self._sim.histories:
+            for write in history.writes[self._noted[history.key] :]:
+                self._missing += [_Missing(history, write, region) for region in regions if region != write.region]
+            self._noted[history.key] = len(history.writes)
+
+    def _note_restarts(self) -> None:
+        """A node whose system clock has stepped back may be unable to tell for how long it was down."""
+        for host in self._sim.every_host:
+            if host.lives > max(1, self._lives[host.name]) and host.name in self._sim.clocks.stepped_back:
+                self._excused_ns = self._sim.world.now
+            self._lives[host.name] = host.lives
+
+    def _has_arrived(self, one: _Missing) -> bool:
+        hosts = [host for host in self._sim.every_host if host.region == one.region]
+        return any(_covers(one.history.reached.get(host.name, {}), one.write) for host in hosts)
+
+    def _is_promised(self, one: _Missing) -> bool:
+        """Whether a write was acknowledged with the cluster's W. With less, only a dead node may know of it."""
+        return one.write.acked_ns > self._excused_ns and one.write.responded >= self._sim.options.w
+
+    def _has_replica(self, one: _Missing) -> bool:
+        """Whether a region has a seat of the key. It has none while another region keeps them."""
+        budget = Budget(self._sim)
+        return any(budget.serves(host, one.history.key) for host in self._sim.hosts if host.region == one.region)
+
+    def _is_on_its_way(self, one: _Missing) -> bool:
+        """Whether a write is still to arrive. It is not if it has expired, or if a member has lost its copy."""
+        members = {host.name for host in self._sim.hosts}
+        losses = one.history.losses.events + one.history.losses.given_up
+        if any(loss.host in members and loss.took(one.write) for loss in losses):
+            return False
+        now = self._sim.clocks.latest_time()
+        for host in self._sim.hosts:
+            try:
+                data = host.disk.present(stored_as(one.history.key))
+            except CorruptRecordError:
+                continue
+            if data is not None and _covers(host.disk.context(stored_as(one.history.key)) or {}, one.write):
+                return record_of(data).expiry() > now
+        return False
+
+    # ---- the time
+
+    def _check_clocks(self, hosts: list[Host]) -> None:
+        self._behind = Counter({host.running: self._behind[host.running] + 1 for host in hosts if self._lags(host)})
+        for process, looks in self._behind.items():
+            if looks > LOOKS_TO_CATCH_UP:
+                detail = f"{process.place} reaches most hosts of its region, but its time is behind their clocks"
+                raise ViolationError("region-keeps-time", detail)
+
+    def _lags(self, host: Host) -> bool:
+        """Whether an unverified node is behind the true time, although its clock and most of its region's are not."""
+        cluster = host.node.cluster
+        true_ms = EPOCH_MS + host.running.read_ns // MS
+        if cluster.clock.verified or host.skew_ms < 0 or cluster.clock.steady_ms >= true_ms - REPORT_DELAY_MS:
+            return False
+        on_time = {other.id for other in self._sim.running if other.skew_ms >= 0}
+        members = cluster.local_members()
+        reached = {entry.host for entry in members if entry.id in on_time and cluster.peers[entry.id].usable}
+        return 2 * len(reached) > len({entry.host for entry in members})
+
+
+def _covers(context: dict[int, int], write: Write) -> bool:
+    return any(context.get(actor, 0) >= counter for actor, counter in write.dots)

@@ -1,0 +1,118 @@
+"""Scenarios in which a region lacks writes that no reachable coordinator knows of. `RegionWatch` checks the lag."""
+
+from dynafast.protocol import Op
+from dynafast.sim.checks.regions import RegionWatch
+from dynafast.sim.faults.operators import enter
+from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, shaped
+
+EAST, WEST = range(2)
+
+two_regions = shaped(nodes=7, regions=2, distance_ms=40)  # the east has a host to spare
+
+
+def _begin(cluster: ScenarioCluster) -> tuple[list[Host], list[Host]]:
+    """Wait until nothing lags. Return the machines of the east, the replicas of `KEY` first, and those of the west."""
+    hosts = cluster.holders(KEY) + cluster.others(KEY)
+    east = [host for host in hosts if host.region == EAST]
+    west = [host for host in hosts if host.region == WEST]
+    cluster.wait(10)
+    _expect_small_lag(cluster, west[0])
+    RegionWatch(cluster.sim).watch()
+    return east, west
+
+
+def _expect_small_lag(cluster: ScenarioCluster, host: Host) -> None:
+    cluster.until(lambda: cluster.ok(host, Op.STATUS, None)["regions"][WEST]["lag_seconds"] < 2, "the lag ends")
+
+
+@two_regions
+def keeper_of_hints_dies(cluster: ScenarioCluster) -> None:
+    """The link returns without the node that has the hints. The lag lasts until repair has brought its write."""
+    east, west = _begin(cluster)
+    cluster.cut_off(west)
+    cluster.put(east[0], KEY, b"ada")
+    cluster.take_down(east[0])
+    cluster.unite()
+    _expect_small_lag(cluster, west[0])
+
+
+@two_regions
+def keeper_of_hints_is_removed(cluster: ScenarioCluster) -> None:
+    """The hints are lost with their node. The members that remain have sent all of their own writes."""
+    east, west = _begin(cluster)
+    cluster.cut_off(west)
+    cluster.put(east[0], KEY, b"ada")
+    cluster.bury(east[0], at=east[1], after_s=NOTICED_S, accept_loss=True)
+    cluster.wait(3)
+    cluster.unite()
+
+    # Full disks keep repair from bringing the write at once.
+    cluster.as_soon_as(lambda: all(len(host.node.cluster.members()) == 6 for host in west), "the west learns of it")
+    cluster.fill_disks(*west)
+    cluster.wait(10)
+    cluster.expect(not any(cluster.stores(host, KEY) for host in west), "the write is still on its way")
+    cluster.fill_disks()
+    _expect_small_lag(cluster, west[0])
+
+
+@two_regions
+def write_waits_at_a_fallback(cluster: ScenarioCluster) -> None:
+    """Only a dead coordinator and a fallback have a write, so the replicas of both regions are equal without it."""
+    (one, two, three, spare), west = _begin(cluster)
+    cluster.cut_off([one, spare])
+    cluster.put(one, KEY, b"ada")
+    cluster.kill(one)
+    cluster.unite([spare], west)
+    cluster.wait(30)
+    cluster.unite([spare], [two, three])
+    _expect_small_lag(cluster, west[0])
+
+
+@two_regions
+def all_copies_are_out_of_reach(cluster: ScenarioCluster) -> None:
+    """Both replicas that have a write die. Repair with the third proves nothing."""
+    (one, two, _, _), west = _begin(cluster)
+    cluster.cut_off([one, two])
+    cluster.put(one, KEY, b"ada")
+    cluster.kill(one, two)
+    cluster.unite()
+    cluster.wait(30)
+    cluster.start(one)
+    _expect_small_lag(cluster, west[0])
+
+
+@two_regions
+def stale_region_restarts(cluster: ScenarioCluster) -> None:
+    """All nodes restart during a cut. The lag still counts from before the cut."""
+    east, _ = _begin(cluster)
+    cluster.cut_off(east)
+    cluster.put(east[0], KEY, b"ada")
+    cluster.wait(5)
+    cluster.kill(*cluster.hosts)
+    cluster.start(*cluster.hosts)
+    cluster.wait(5)
+
+
+@shaped(nodes=4, regions=2, replicas=1, r=1, w=1, distance_ms=40)
+def only_stale_replica_is_out_of_reach(cluster: ScenarioCluster) -> None:
+    """The west's only replica of a key is cut off. Its other node is up to date, and must not speak for it."""
+    east, west = _begin(cluster)
+    cluster.cut_off(west[:1])
+    cluster.put(east[0], KEY, b"ada")
+    cluster.wait(10)
+
+
+@two_regions
+def node_joins_beside_a_stale_region(cluster: ScenarioCluster) -> None:
+    """A node joins the east during a cut. It shows the west's lag from before its own start."""
+    east, west = _begin(cluster)
+    cluster.cut_off(west)
+    cluster.put(east[0], KEY, b"ada")
+    cluster.wait(5)
+    new = cluster.sim.make_host(zone="east")
+    cluster.part([new], west)
+    enter(cluster.sim, new, None, change=new)
+    cluster.until(lambda: new in cluster.hosts, "the new node is let in")
+    cluster.wait(5)
+    cluster.expect(cluster.ok(new, Op.STATUS, None)["regions"][WEST]["lag_seconds"], "the new node shows a lag")
