@@ -106,15 +106,8 @@ cdef class Quorum(NodeOperation):
         Raises:
             UnavailableError: even so, the quorum cannot be met; nothing was done.
         """
-        cdef int i, j, holders = self.count
         cdef int full
-        cdef bint stood
-        for i in range(holders):
-            if self.slots[i].target < 0 and self.slots[i].state == FAILED and not (<Peer>self.slots[i].peer).me:
-                stood = False
-                for j in range(self.count):
-                    stood = stood or self.slots[j].target == i
-                self.slots[i].covered = stood or self.stand_in(i) >= 0
+        _add_fallbacks(self)
         if self.hopeless():
             what, needed, could = self.lacking(pending=True)
             full = self.full_disks()
@@ -193,6 +186,9 @@ cdef class Quorum(NodeOperation):
         self.all_holders = self.table.view.holders[self.partition]
         self.move_slots()
         for i in range(len(self.all_holders)):
+            # A local node that only keeps seats of other regions may be needed as a fallback, and has just one slot.
+            if not (masks[i] & self.view.scope or (<Peer>self.all_holders[i]).remote):
+                _add_fallbacks(self)
             at = self.place(self.all_holders[i])
             if at < 0 and self.count < SLOTS_MAX:
                 _fill(&self.slots[self.count], self, self.all_holders[i], masks[i], target=-1)
@@ -535,6 +531,19 @@ cdef inline void _fill(Slot *slot, Quorum quorum, Peer who, SeatMask expected, i
     slot.target = target
     slot.expected = expected
     slot.peer = <PyObject *>who
+
+
+cdef int _add_fallbacks(Quorum quorum) except -1:
+    """Add a fallback for each holder that cannot be asked, unless it has one."""
+    cdef int i, j, holders = quorum.count
+    cdef bint stood
+    for i in range(holders):
+        if quorum.slots[i].target < 0 and quorum.slots[i].state == FAILED and not (<Peer>quorum.slots[i].peer).me:
+            stood = False
+            for j in range(quorum.count):
+                stood = stood or quorum.slots[j].target == i
+            quorum.slots[i].covered = stood or quorum.stand_in(i) >= 0
+    return 0
 
 
 cdef int _enter_keepers(Quorum quorum) except -1:

@@ -355,6 +355,24 @@ def keeper_dies_while_it_gives_a_seat(cluster: ScenarioCluster) -> None:
     cluster.start(keeper)
 
 
+@shaped(nodes=1, regions=2, replicas=2, distance_ms=DISTANCE_MS)
+def keeper_without_a_local_seat_is_a_fallback(cluster: ScenarioCluster) -> None:
+    """A node has given away its seat of the east, but not yet that of the west. A put needs it as a fallback."""
+    _join(cluster, "east", 2)
+    cluster.rest()
+    keeper, other = cluster.holders(KEY)
+    [heir] = cluster.others(KEY)
+    own, partition = keeper.node.cluster, cluster.partition(KEY)
+    cluster.leave(keeper, at=other)
+    cluster.as_soon_as(lambda: own.view.own[partition].bit_count() == 1, "it has given one seat")
+    own.replica.corrupt_partitions.add(partition)  # it gives no further seat
+    cluster.until(lambda: heir.node.cluster.view.own[partition], "the heir has that seat")
+    cluster.expect(not own.local_view.own[partition], "the keeper has only a seat of the west")
+    cluster.take_down(other)
+    cluster.put(heir, KEY, b"ada")
+    own.replica.corrupt_partitions.discard(partition)
+
+
 @shaped(nodes=1, regions=2, distance_ms=DISTANCE_MS)
 def keeper_of_an_empty_region_is_lost(cluster: ScenarioCluster) -> None:
     """Three hosts have all six seats. Any two agree on an atomic key, and its state outlasts the loss of either."""

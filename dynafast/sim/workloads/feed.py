@@ -1,5 +1,6 @@
 """The workload ``feed``: users of the shipped consumer keep copies of keys, and what they are given is checked."""
 
+from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
@@ -204,6 +205,10 @@ def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
     def tracked(polls: FeedPolls) -> int:
         cluster = polls.cluster
         hosts = min(len({peer.host for peer in holders}) for holders in cluster.view.holders)
+        # A region acknowledges writes by itself, so only its own hosts count.
+        for holders in set(cluster.view.holders):
+            zones = {peer.host: cluster.membership.entries[peer.id].zone for peer in holders}
+            hosts = min([hosts, *Counter(map(cluster.facts.region_of, zones.values())).values()])
         lost = {entry.host for entry in cluster.membership.entries.values() if not entry.member}
         if polls.log is not None and polls.log.floor != LOG_START:
             lost.add(cluster.own.host)
