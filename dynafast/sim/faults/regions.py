@@ -18,6 +18,8 @@ DRAIN_NS = 200 * MS  # between two looks whether the writes of a region have lef
 DRAIN_LOOKS = 15
 STEP_NS = 100 * MS  # between two looks of an operator who closes or opens a region
 ONE_WAY = 0.25  # share of the cuts
+WITHOUT_A_KEEPER = 0.15  # share of the cuts at whose end a node with hints is down
+HINTS_NS = 3 * SECOND  # how long such a cut lasts, and then the node's outage at least
 RESTARTS_APART = 0.7  # share of the restarts that find the other regions out of reach
 DOWN_NS = 20 * SECOND  # how long a restarting region may be down, which is longer than other faults last
 APART_NS = 8 * SECOND  # how long it then serves alone, at least
@@ -36,9 +38,31 @@ def cut_region(sim: SimulatedCluster, rng: Random) -> str:
     """Cut a region off from the others, now and then only in one direction. Its clients keep working."""
     inside, outside = _a_region(sim, rng)
     pairs = [(one.name, other.name) for one in inside for other in outside]
+    if rng.random() < WITHOUT_A_KEEPER:
+        _cut_until_a_keeper_dies(sim, rng, pairs + [pair[::-1] for pair in pairs])
+        return f"{inside[0].zone} until a node with hints dies"
     is_one_way = rng.random() < ONE_WAY
     block(sim, rng, pairs if is_one_way else pairs + [pair[::-1] for pair in pairs])
     return f"{inside[0].zone}{' one way' * is_one_way}"
+
+
+def _cut_until_a_keeper_dies(sim: SimulatedCluster, rng: Random, pairs: list[tuple[str, str]]) -> None:
+    """Cut some links, so that nodes keep hints. Kill one of those as the links return, which chance would seldom do."""
+    for pair in pairs:
+        sim.network.block(*pair)
+        for end in sim.network.between(*pair):
+            sim.network.reset(end)
+
+    def undo() -> None:
+        keepers = [host for host in sim.hosts if host.awake and host.node.cluster.replica.hints.pending]
+        if sim.faulty and keepers and all(host.awake for host in sim.hosts):
+            keeper = rng.choice(keepers)
+            keeper.kill()
+            sim.heal_later(HINTS_NS + a_while(rng), partial(sim.restart, keeper))
+        for pair in pairs:
+            sim.network.unblock(*pair)
+
+    sim.heal_later(HINTS_NS, undo)
 
 
 @fault("regions", Frequency.ONLY_NAMED)
