@@ -29,7 +29,7 @@ from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_befo
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host, Process
-from dynafast.sim.machines.world import SECOND
+from dynafast.sim.machines.world import MS, SECOND
 
 GUARANTEES = "guide/guarantees.md"
 RARE_CASES = "reference/consistency.md"
@@ -245,6 +245,32 @@ def for_restored_key(sim: SimulatedCluster, key: bytes, by_ns: int = NEVER) -> E
     """Excuse what relies on synced data, as Paxos and the feed do, if a restore had changed *key* by a time."""
     is_restored = any(restore.at_ns <= by_ns and stored_as(key) in restore.keys for restore in sim.restores)
     return Excuse.RESTORED_DIRECTORY if is_restored else None
+
+
+def for_lost_seat(sim: SimulatedCluster, key: bytes, since_ns: int) -> Excuse | None:
+    """Excuse that a quorum has counted a copy of a key which a fault has taken while the request was in flight."""
+    losses = sim.losses.get(stored_as(key), ())
+    return _for_any(loss for loss in losses if loss.cause in ACKNOWLEDGED and loss.at_ns >= since_ns)
+
+
+def for_lost_record(sim: SimulatedCluster, host: Host, key: bytes, dots: list[Dot]) -> Excuse | None:
+    """Excuse that a machine lacks some versions of a key, if a fault has taken those from its disk."""
+    losses = [loss for loss in sim.losses.get(stored_as(key), ()) if loss.host == host.name]
+    had = [loss for loss in losses if all(loss.had.get(actor, 0) >= counter for actor, counter in dots)]
+    return _for_any(loss for loss in had if loss.cause in (Cause.DISK, Cause.RESTORE))
+
+
+def for_forgotten_key(forgotten_ns: int, since_ns: int) -> Excuse | None:
+    """Excuse that seats lack a record, if a disk has dropped it as expired or collected during the request."""
+    return Excuse.COLLECTED if forgotten_ns >= since_ns else None
+
+
+def for_removed_voter(sim: SimulatedCluster, since_ns: int) -> Excuse | None:
+    """Excuse a quorum that may count a removed node, which has run during the request without knowing better."""
+    for host in sim.every_host:
+        if _is_removed(sim, host) and host.up and host.running.told_ns >= since_ns:
+            return Excuse.UNTOLD_REMOVAL
+    return None
 
 
 def for_hiding_response(sim: SimulatedCluster, end: End, in_flight: Iterable[Sent]) -> Excuse | None:
@@ -577,6 +603,11 @@ def _for_expiry_of(history: KeyHistory, write: Write, latest_ns: int, since_ns: 
     if any(not other.seen & write.bit and other.replaces(write) and other.took_effect for other in history.writes):
         return Excuse.WRITE_BEATS_TOUCH
     return next(filter(None, (for_lost_touch(history, write, end) for end in passed)), None)
+
+
+def for_expired_session(sim: SimulatedCluster, saved_ns: int, ttl_ms: int) -> Excuse | None:
+    """Excuse the absence of a session, or of its marker, if some node's time has passed the TTL of its first save."""
+    return Excuse.EXPIRED if offset_of(sim.clocks.latest_time(), saved_ns) >= ttl_ms * MS else None
 
 
 def for_lost_touch(history: KeyHistory, write: Write, end: int) -> Excuse | None:

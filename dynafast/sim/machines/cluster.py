@@ -1,6 +1,6 @@
 """A simulated cluster: its machines, what its users have done, and the faults in progress. `run` adds the phases."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from math import lcm
@@ -18,10 +18,12 @@ from dynafast.sim.checks.seats import Row, SeatWatch
 from dynafast.sim.machines.disk import Disk, record_of, stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import REGIONS, Network
+from dynafast.sim.machines.traffic import Traffic
 from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Options
 from dynafast.sim.workloads.collections import COMMANDS
 from dynafast.sim.workloads.ranges import key_of
+from dynafast.storage.interface import Family
 
 LIVENESS_NS = 120 * SECOND  # after the faults have ended, everything must converge within this time
 HEALTHY = frozenset({"ok", "conflict", "too-many-versions"})  # the outcomes that clients themselves can cause
@@ -38,6 +40,8 @@ class SimulatedCluster:
         clocks: how far the time of the nodes has been off.
         seats: where the nodes have believed the seats to be.
         histories: what the clients of each key asked and were told.
+        losses: what faults have taken from disks, by object key.
+        audit, traffic: given to each new machine, if the run watches what disks write and nodes send.
     """
 
     def __init__(self, options: Options, world: World, name: str = "") -> None:
@@ -84,6 +88,10 @@ class SimulatedCluster:
         self._wound_count = 0
         self.lasting: list[Callable[[], str | None]] = []  # faults do not end before each of these returns None
         self.restores: list[Restore] = []  # the old copies of data directories that have gone undetected
+        self.losses: defaultdict[bytes, list[Loss]] = defaultdict(list)
+        self.audit: Callable[[Host, Family, bytes, bytes | None, bytes | None], None] | None = None
+        self.traffic: Traffic | None = None
+        self.idle_ns = 0  # how much time the run has skipped
         self.slowed_ns = -1  # requests sent up to this time may be answered late, since a machine was slow
         self.changing: list[Host] = []  # machines whose membership an operator is changing
         self.procedures: list[Iterator[int]] = []  # series of such changes that an operator has yet to finish
@@ -114,6 +122,10 @@ class SimulatedCluster:
 
     # ---- what faults use
 
+    def may_strike(self) -> bool:
+        """Whether another fault may begin now."""
+        return self.faulty and len(self._wounds) < self.options.most_faults and not self.is_lull
+
     def heal_later(self, delay_ns: int, undo: Callable[[], object]) -> None:
         """Call *undo*, which takes a fault back, after *delay_ns*, or earlier if all faults end before that."""
         if not self.faulty:
@@ -136,8 +148,23 @@ class SimulatedCluster:
         """Note that a machine is about to lose its records of *keys* (None: of all), or that they count no more."""
         for history in self.histories if keys is None else keys:
             history.forget_ranks(host.name)
-            if had := host.disk.context(stored_as(history.key)):
-                history.losses.events.append(Loss(Cause.DISK, host.name, self.world.now, had, {}))
+        for key in host.disk.object_keys() if keys is None else [stored_as(history.key) for history in keys]:
+            if had := host.disk.context(key):
+                self._note_loss(key, Loss(Cause.DISK, host.name, self.world.now, had, {}))
+
+    def _note_loss(self, object_key: bytes, loss: Loss) -> None:
+        self.losses[object_key].append(loss)
+        if (history := self._history_at(object_key)) is not None:
+            history.losses.events.append(loss)
+
+    def history_of(self, key: bytes) -> KeyHistory | None:
+        """Return the history of a key, if it has one."""
+        return self._history_at(stored_as(key))
+
+    def _history_at(self, object_key: bytes) -> KeyHistory | None:
+        if len(self._by_object_key) != len(self.histories):  # scenarios add histories as they go
+            self._by_object_key = {stored_as(history.key): history for history in self.histories}
+        return self._by_object_key.get(object_key)
 
     def cut_power(self, host: Host, *, silent: bool = True, whole_tail: bool = False) -> None:
         """Turn a machine off as `Host.lose_power` does, and note what its disk has lost."""
@@ -161,9 +188,11 @@ class SimulatedCluster:
         changed = frozenset(key for key, _ in before.contents().items() ^ host.disk.contents().items())
         for history in self.histories:
             history.forget_ranks(host.name)
-            if (key := stored_as(history.key)) in changed:
-                had = before.context(key) or history.reached.get(host.name, {})  # it may be corrupt, or just deleted
-                history.losses.events.append(Loss(cause, host.name, self.world.now, had, host.disk.context(key) or {}))
+        for key in sorted(changed):
+            had = before.context(key) or {}
+            if not had and (known := self._history_at(key)) is not None:  # it may be corrupt, or just deleted
+                had = known.reached.get(host.name, {})
+            self._note_loss(key, Loss(cause, host.name, self.world.now, had, host.disk.context(key) or {}))
         return changed
 
     # ---- machines
@@ -174,6 +203,7 @@ class SimulatedCluster:
         host = Host(self.world, self.network, self.options, self.clocks, name)
         host.weight, host.on_ended = weight, self.host_ended
         host.on_stored, host.on_seats, host.on_giving_up = self._stored, self._see_seats, self._note_giving_up
+        host.audit, host.traffic = self.audit, self.traffic
         if regions := self.facts.regions:
             host.zone = zone or regions[len(self.every_host) % len(regions)]
             host.region = self.facts.region_of(host.zone)
@@ -202,9 +232,7 @@ class SimulatedCluster:
 
     def _stored(self, host: Host, object_key: bytes) -> None:
         """Show a key's history the record that a node has just written."""
-        if len(self._by_object_key) != len(self.histories):  # scenarios add histories as they go
-            self._by_object_key = {stored_as(history.key): history for history in self.histories}
-        history = self._by_object_key.get(object_key)
+        history = self._history_at(object_key)
         if history is None or not host.up:
             return
         clock = host.node.cluster.clock

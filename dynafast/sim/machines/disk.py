@@ -6,6 +6,7 @@ replaced by an old copy of itself.
 """
 
 import copy
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
 
@@ -18,6 +19,9 @@ from dynafast.storage.interface import ON_DISK, Batch, CorruptFile, Family, Plac
 from dynafast.storage.memory import MemoryStore
 
 _LOCAL_SIZE = 25  # actor, boot, counter, number of hints; then come the ids of the hints' targets, and the record
+
+
+Audit = Callable[[Family, bytes, bytes | None, bytes | None], None]
 
 
 def stored_as(key: bytes) -> bytes:
@@ -45,6 +49,11 @@ def record_of(data: bytes) -> Record:
     return Record.decode(bare(data))
 
 
+def _intact(key: bytes, stored: bytes | None) -> bytes | None:
+    data = None if stored is None else try_unseal(key, stored)
+    return data if isinstance(data, bytes) else None
+
+
 class Disk(MemoryStore):
     """The disk of one machine.
 
@@ -56,6 +65,8 @@ class Disk(MemoryStore):
         ever: every object key that has been written.
         away: called at each read of the request path; returns whether the object is on the medium alone.
         watch: called with the key of each object that a write has changed.
+        audit: called for each object or metadata entry that a write has changed, with its family, its key, and its
+            values before and after. A value is None if there is no intact one.
         giving_up: called with the start and end of a range of object keys, before it is deleted beside a corrupt file.
     """
 
@@ -67,6 +78,7 @@ class Disk(MemoryStore):
         self.unreadable = False
         self.away: Callable[[], bool] = lambda: False
         self.watch: Callable[[bytes], None] = lambda _key: None
+        self.audit: Audit | None = None
         self.giving_up: Callable[[bytes, bytes], None] = lambda _start, _end: None
         self._beneath: dict[bytes, bytes | None] = {}  # what discarding the corrupt file would uncover, sealed
         self._covered: list[tuple[int, bytes, bytes]] = []  # ranges deleted since it was found, by sequence number
@@ -95,10 +107,18 @@ class Disk(MemoryStore):
         if self.full and (changes or counts or self.staged):
             raise StoreError("no space left on device")
         objects = [*self.staged, *(key for family, key, _ in changes if family is Family.OBJECTS)]
+        writes = self.writes
         sequence = super()._accept(changes, counts=counts)
         for key in objects:
             self.watch(key)
+        if self.audit is not None and self.writes > writes:
+            self._audit_last_write(self.audit)
         return sequence
+
+    def _audit_last_write(self, audit: Audit) -> None:
+        for family, key, before in self._undo[-1]:
+            if family is Family.OBJECTS or family is Family.META:
+                audit(family, key, _intact(key, before), _intact(key, self._stored[family].get(key)))
 
     def _set(self, family: Family, key: bytes, stored: bytes | None) -> None:
         if family is Family.OBJECTS:
@@ -112,6 +132,16 @@ class Disk(MemoryStore):
         return changed
 
     # ---- syncs that take time
+
+    @property
+    def writes(self) -> int:
+        """How many writes the store has accepted since it was opened, or has found unsynced then."""
+        return self._synced + len(self._undo)
+
+    @property
+    def synced_writes(self) -> int:
+        """How many of those are synced."""
+        return self._synced
 
     def begin_sync(self) -> tuple[int, int]:
         """Return a mark for `end_sync`: what a sync that begins now will cover."""
@@ -157,8 +187,7 @@ class Disk(MemoryStore):
 
     def durable(self, key: bytes) -> bytes | None:
         """Return the object that a power loss now would leave for certain, or None. Raises CorruptRecordError."""
-        stored = self._as_synced(key, self._stored[Family.OBJECTS].get(key))
-        return None if stored is None else unseal(key, stored)
+        return self.last_synced(Family.OBJECTS, key)
 
     def present(self, key: bytes) -> bytes | None:
         """Return the object as last written, synced or not, or None. Raises CorruptRecordError."""
@@ -170,16 +199,21 @@ class Disk(MemoryStore):
         Each is ``(data, certain)``: *certain* says whether it would survive a power loss. Corrupt objects are left out.
         """
         present = self._stored[Family.OBJECTS].get(key)
-        synced = self._as_synced(key, present) if self._undo else present
+        synced = self._as_synced(Family.OBJECTS, key, present) if self._undo else present
         both = [(present, True)] if synced is present else [(present, False), (synced, True)]
         return [(data, sure) for stored, sure in both if stored and isinstance(data := try_unseal(key, stored), bytes)]
 
-    def _as_synced(self, key: bytes, present: bytes | None) -> bytes | None:
+    def _as_synced(self, family: Family, key: bytes, present: bytes | None) -> bytes | None:
         for before in self._undo:
-            for family, changed, stored in before:
-                if changed == key and family is Family.OBJECTS:
+            for changed_family, changed, stored in before:
+                if changed == key and changed_family is family:
                     return stored
         return present
+
+    def last_synced(self, family: Family, key: bytes) -> bytes | None:
+        """Return an entry of any family as a power loss now would leave it for certain, or None."""
+        stored = self._as_synced(family, key, self._stored[family].get(key))
+        return None if stored is None else unseal(key, stored)
 
     def last_written(self, family: Family, key: bytes) -> bytes | None:
         """Return an entry of any family as last written, or None."""
@@ -197,6 +231,12 @@ class Disk(MemoryStore):
     def object_keys(self) -> list[bytes]:
         """Return all object keys, in order."""
         return list(self._keys[Family.OBJECTS])
+
+    def objects(self, start: bytes = b"", end: bytes | None = None) -> dict[bytes, bytes]:
+        """Return the intact objects from the key *start* on and below *end*, as last written."""
+        keys, stored = self._keys[Family.OBJECTS], self._stored[Family.OBJECTS]
+        inside = keys[bisect_left(keys, start) : None if end is None else bisect_left(keys, end)]
+        return {key: data for key in inside if (data := _intact(key, stored[key])) is not None}
 
     # ---- corruption and copies
 
@@ -266,6 +306,7 @@ class Disk(MemoryStore):
         twin.full = twin.unreadable = twin.tampered = twin.is_slow = False
         twin.capacity = None
         twin.away = lambda: False
+        twin.audit = None
         twin.ever, twin._changed = set(self.ever), set()
         twin._stored = {family: dict(entries) for family, entries in self._stored.items()}
         twin._keys = {family: list(keys) for family, keys in self._keys.items()}

@@ -6,7 +6,7 @@ not decide anything about data or members.
 
 from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
-from typing import Any
+from typing import Any, Protocol
 
 from dynafast._ext.sim.wires import End
 from dynafast._ext.wire.connection import Connection
@@ -31,6 +31,7 @@ from dynafast.sim.machines.disk import Disk
 from dynafast.sim.machines.network import REDIS_CLIENTS, Network
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, US, World
 from dynafast.sim.options import Options
+from dynafast.storage.interface import Family
 
 TICK_NS = 40 * MS
 PIECE_KEYS = 2  # so that a leaf with a handful of keys is a large one
@@ -41,6 +42,19 @@ ALLOWANCE_MIN = 32  # of a node whose requests cost time; less than a server's, 
 PART_NS = 50 * US  # between two parts of a large message
 
 _placing = lru_cache(maxsize=64)(place)  # nodes that know the same members compute the same placement, so they share it
+
+
+class Tap(Protocol):
+    """Sees the bytes that nodes handle and send; see `dynafast.sim.machines.traffic`."""
+
+    def arriving(self, host: "Host", end: End, data: bytes) -> None:
+        """Take the bytes that a node is about to handle."""
+
+    def handled(self) -> None:
+        """Note that the node's turn is over."""
+
+    def leaving(self, end: End, data: bytes) -> None:
+        """Take the bytes that a node sends."""
 
 
 class Host:
@@ -77,6 +91,8 @@ class Host:
         self.on_stored: Callable[[Host, bytes], None] = lambda _host, _object_key: None
         self.on_giving_up: Callable[[Host, bytes, bytes], None] = lambda _host, _start, _end: None
         self.on_seats: Callable[[Host, Iterable[int]], None] = lambda _host, _partitions: None  # its view has changed
+        self.audit: Callable[[Host, Family, bytes, bytes | None, bytes | None], None] | None = None  # see `Disk`
+        self.traffic: Tap | None = None
         self.quiet: list[End] = []  # ends of wires cut by a power loss, of which the far ends know nothing yet
         self._rng = world.random(f"host/{name}")
         self._reads = world.random(f"reads/{name}")
@@ -183,7 +199,10 @@ class Host:
         self.world.trace(f"start {self.name} {entry.id.hex()} {entry.generation}")
         if self.options.build_count < BUILD_COUNT and self._upkeep.random() < 0.5:
             self.disk.drop_trees()  # a slow build needs something to build
+        self.disk.audit = None  # while the node starts
         self.process = Process(self, who, entry)
+        if self.audit is not None:
+            self.disk.audit = partial(self.audit, self)
         self.disk.watch = partial(self.on_stored, self)
         self.disk.giving_up = partial(self.on_giving_up, self)
         self.on_seats(self, range(self.options.partitions))
@@ -387,8 +406,13 @@ class Process:
         if connection in self._heard:  # else this process has closed the connection while the bytes waited
             self._heard[connection] = self.world.now
         self.at()
+        traffic = self.host.traffic
+        if traffic is not None:
+            traffic.arriving(self.host, end, data)
         connection.feed(data)
         self.pump()
+        if traffic is not None:
+            traffic.handled()
 
     def ended(self, end: End) -> None:
         """See `Owner`."""
@@ -435,6 +459,8 @@ class Process:
         if end is None:
             return
         if data:
+            if self.host.traffic is not None:
+                self.host.traffic.leaving(end, data)
             self.network.send(end, data)
         if connection.unsent:
             if connection not in self._sending:

@@ -1,7 +1,7 @@
 """The workload ``feed``: users of the shipped consumer keep copies of keys, and what they are given is checked."""
 
-from collections import Counter
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
 from random import Random
@@ -9,10 +9,12 @@ from typing import Any
 from unittest.mock import patch
 
 from dynafast._ext.data.feed import LOG_PREFIX
+from dynafast._ext.request.view import Peer
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.cursor import Place
 from dynafast.client.results import Version
+from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.polls import FeedPolls
 from dynafast.core.requests.rights import listed_prefixes
 from dynafast.errors import FeedGapError
@@ -198,24 +200,35 @@ class FollowerProcess(Program):
             self._follower.start(self._pause_after)
 
 
+def _fewest_hosts(cluster: ClusterState, holders: Iterable[Peer]) -> int:
+    """Return how many hosts a partition has in the region with the fewest. They acknowledge writes by themselves."""
+    hosts: defaultdict[int, set[str]] = defaultdict(set)
+    for entry in (cluster.membership.entries[peer.id] for peer in holders):
+        hosts[cluster.facts.region_of(entry.zone)].add(entry.host)
+    return min(map(len, hosts.values()), default=0)
+
+
 def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
-    """At each response to a poll, tell the followers' checks what may justify a gap: a power cut can erase it later."""
+    """At each response to a poll, tell the followers' checks what may justify a gap: a power cut can erase it later.
+
+    Also check the W of the response. If that is too high, a consumer does without a log that has a write's only entry.
+    """
     report = FeedPolls._write_quorum
 
     def tracked(polls: FeedPolls) -> int:
         cluster = polls.cluster
-        hosts = min(len({peer.host for peer in holders}) for holders in cluster.view.holders)
-        # A region acknowledges writes by itself, so only its own hosts count.
-        for holders in set(cluster.view.holders):
-            zones = {peer.host: cluster.membership.entries[peer.id].zone for peer in holders}
-            hosts = min([hosts, *Counter(map(cluster.facts.region_of, zones.values())).values()])
+        hosts = min(_fewest_hosts(cluster, holders) for holders in cluster.view.holders)
         lost = {entry.host for entry in cluster.membership.entries.values() if not entry.member}
         if polls.log is not None and polls.log.floor != LOG_START:
             lost.add(cluster.own.host)
         for follower in followers:
             follower.quorum = min(follower.quorum, hosts)
             follower.lost |= lost
-        return report(polls)
+        quorum = report(polls)
+        if quorum > max(1, hosts):
+            detail = f"{cluster.own.name} says that {quorum} hosts log each write, but {hosts} can acknowledge one"
+            raise ViolationError("quorums-overlap", detail)
+        return quorum
 
     return patch.object(FeedPolls, "_write_quorum", tracked)
 

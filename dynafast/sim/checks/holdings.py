@@ -1,0 +1,52 @@
+"""What a disk has of a record for certain, and which parts of a record other disks must not lose."""
+
+from dynafast._ext.data.atomic import holds_value, is_atomic_key, register_of
+from dynafast._ext.data.record import Record
+from dynafast.errors import CorruptRecordError
+from dynafast.sim.checks.losses import Context, context_of
+from dynafast.sim.checks.writes import Dot
+from dynafast.sim.machines.disk import record_of
+from dynafast.sim.machines.host import Host
+
+
+def states(host: Host, key: bytes, *, synced: bool = True) -> list[Record] | None:
+    """Return the records of an object key that a machine may have after a power cut, or else only its present one.
+
+    Return None if one is corrupt. Such a record counts as no response, and so it misleads no quorum.
+    """
+    try:
+        stored = {host.disk.present(key), host.disk.durable(key)} if synced else {host.disk.present(key)}
+    except CorruptRecordError:
+        return None
+    return [Record() if data is None else record_of(data) for data in stored]
+
+
+def lacks(host: Host, key: bytes, dots: list[Dot], *, synced: bool = True) -> bool:
+    """Whether a machine's record of an object key misses one of *dots*, or with *synced* might after a power cut."""
+    return any(not covers(context_of(record), dots) for record in states(host, key, synced=synced) or ())
+
+
+def covers(context: Context, dots: list[Dot]) -> bool:
+    """Whether a context has seen all of these dots."""
+    return all(context.get(actor, 0) >= counter for actor, counter in dots)
+
+
+def dots_of(key: bytes, record: Record) -> list[Dot]:
+    """Return what another record must cover to make this one needless.
+
+    Those are its versions, since GC may trim the rest of its context. An atomic key has its promise too.
+    """
+    rows = record.context if is_atomic_key(key) else record.versions
+    return [(row[0], row[1]) for row in rows]
+
+
+def values_of(key: bytes, record: Record) -> dict[Dot, int]:
+    """Return the versions of a record that have a value, each with its expiry; 0: it has none."""
+    if is_atomic_key(key):
+        return {record.versions[0][:2]: register_of(record).end} if holds_value(record) else {}
+    return {row[:2]: end for row, end in zip(record.versions, record.expiries, strict=True) if row[4] is not None}
+
+
+def live_dots(key: bytes, record: Record, now: int) -> list[Dot]:
+    """Return the versions of a record whose values outlast the timestamp *now*."""
+    return [dot for dot, end in values_of(key, record).items() if not end or end > now]
