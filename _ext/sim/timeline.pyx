@@ -69,6 +69,13 @@ cdef class Timeline:
                 return
         self.now = max(self.now, until_ns)
 
+    def skip(self, int64_t delay_ns):
+        """Let *delay_ns* pass at once. Each action that is due is put off by as much."""
+        cdef Due due
+        self.now += delay_ns
+        for due in self.heap:
+            due.when_ns += delay_ns
+
     def halt(self):
         """Let `run` return after the present action."""
         self.halted = True

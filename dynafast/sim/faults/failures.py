@@ -32,13 +32,14 @@ def a_host(sim: SimulatedCluster, rng: Random) -> Host:
     return rng.choice(awake)
 
 
-def _may_go_down(sim: SimulatedCluster) -> bool:
+def may_go_down(sim: SimulatedCluster) -> bool:
+    """Whether one more machine may be down or paused."""
     return sum(not host.awake for host in sim.hosts) < sim.options.most_down
 
 
 def _victim(sim: SimulatedCluster, rng: Random) -> Host:
     """Return a machine to take down, unless as many are down as may be."""
-    assume(_may_go_down(sim))
+    assume(may_go_down(sim))
     return a_host(sim, rng)
 
 
@@ -203,7 +204,7 @@ def stop(sim: SimulatedCluster, rng: Random) -> str:
 @fault("nodes", Frequency.ONLY_NAMED)
 def swap(sim: SimulatedCluster, rng: Random) -> str:
     """Restart two machines, each at the address of the other: one at once, and the other later."""
-    late, soon = a_host(sim, rng) if _may_go_down(sim) else None, a_host(sim, rng)
+    late, soon = a_host(sim, rng) if may_go_down(sim) else None, a_host(sim, rng)
     if late is None or soon is late:
         raise CannotStrike
     late.kill()
@@ -289,7 +290,7 @@ def bad_flush(sim: SimulatedCluster, rng: Random) -> str:
     away = a_while(rng)
 
     def fails() -> bool:
-        if not _may_go_down(sim) or not Budget(sim).allows_lost_tail(host):
+        if not may_go_down(sim) or not Budget(sim).allows_lost_tail(host):
             return False
         host.sync_fails = None
         sim.cut_power(host, silent=False)
