@@ -22,7 +22,7 @@ from dynafast.errors import ConfigError
 from dynafast.limits import REGIONS_MAX_COUNT
 from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.draw import draw_workloads, named_faults
+from dynafast.sim.draw import draw_regions, draw_workloads, named_faults
 from dynafast.sim.parallel import in_parallel
 from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, play, scenarios
@@ -105,7 +105,7 @@ class _ScenarioName(click.Choice[str]):
 @click.option("--feed", is_flag=True, help="Turn the change feed on, and simulate its consumers too.")
 @click.option("--standby", is_flag=True, help="Simulate a second cluster too, and a mirror into it.")
 @click.option("--backup", is_flag=True, help="Make backups too, and restore them into a second cluster.")
-@click.option("--combine", is_flag=True, help="Let every seed draw a combination of these workloads, not one in ten.")
+@click.option("--combine", is_flag=True, help="Let every seed draw a combination of these workloads, not one in five.")
 @click.option("--explore", is_flag=True, help="Run short schedules on one key, with adversarial delivery of messages.")
 @click.option("--replay", "schedule", metavar="SCHEDULE", help="Run one schedule of --explore, and print each step.")
 @click.option("--jobs", type=click.IntRange(1), help="Number of processes that run seeds. Default: one for each core.")
@@ -229,9 +229,12 @@ def _allow_only(ctx: click.Context, names: Collection[str], mode: str) -> None:
 
 
 def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any) -> Result:
-    """Run one seed. It draws its workloads, unless flags have named them, the faults or regions."""
-    if combine or (not workloads and options["faults"] is None and not options["regions"]):
+    """Run one seed. Unless flags have named the faults, it draws the workloads and regions that they leave open."""
+    draws_all = options["faults"] is None
+    if combine or (draws_all and not workloads):
         workloads = {*workloads, *draw_workloads(seed, always=combine)}
+    if draws_all and not options["regions"]:
+        options["regions"] = draw_regions(seed, options["nodes"])
     return simulate(seed, workloads=workloads, **options)
 
 

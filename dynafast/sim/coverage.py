@@ -6,7 +6,10 @@ A checker cannot find the fault in a rule that no run reaches. Three kinds of pl
 - A fault point in compiled code is reached when its line runs. It has the name of its injected bug.
 - So has a function that an injected bug replaces. It is reached when it is called.
 
-The last two come with each injected bug. Add a probe where such a place is passed often, but the rule seldom applies.
+Each pair of `FEATURES` counts as a rule too. It is reached when both occur in one run.
+
+Fault points and functions come with each injected bug. Add a probe where such a place is passed often, but the rule
+seldom applies.
 """
 
 from collections import Counter
@@ -20,6 +23,7 @@ from types import ModuleType
 from dynafast._ext.probes import watch
 from dynafast.errors import ConfigError
 from dynafast.sim.bugs.patches import Function, Patch, applied
+from dynafast.sim.features import FEATURES, pairs_of
 from dynafast.sim.probes import PROBES
 from dynafast.sim.registry import bugs, injected
 
@@ -31,7 +35,8 @@ OF_CLIENTS = frozenset({"client-follows-far", "forget-origin", "overlap-segments
 def rules() -> frozenset[str]:
     """Return the names of all rules."""
     fault_points = {name for name, bug in bugs().items() if not bug.patches} - OF_CLIENTS
-    return frozenset({*PROBES, *fault_points, *(name for names in _functions().values() for name in names)})
+    functions = {name for names in _functions().values() for name in names}
+    return frozenset({*PROBES, *fault_points, *functions, *pairs_of(FEATURES)})
 
 
 @cache

@@ -4,7 +4,8 @@ Each fault has a weight. About half of the faults have none: a run with two faul
 would hide.
 
 Rare options are drawn from random streams of their own, so that they change nothing in other runs. These are: nodes
-that build their trees slowly, faults that are `Frequency.SELDOM`, requests with particular wishes, and the `PROFILES`.
+that build their trees slowly, faults that are `Frequency.SELDOM`, requests with particular wishes, the `PROFILES`, and
+the `FEATURES`.
 """
 
 from collections.abc import Collection, Iterable
@@ -18,9 +19,11 @@ from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT, SEATS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.sync_interval import INTERVAL_BYTES
-from dynafast.sim.faults import clock_faults, domains, failures, files, operators, restarts, sickness
+from dynafast.sim.faults import clock_faults, domains, failures, files, interruptions, operators, restarts, sickness
 from dynafast.sim.faults import regions as region_faults
+from dynafast.sim.faults.aimed import STEPS
 from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, GROUPS, Frequency
+from dynafast.sim.features import draws
 from dynafast.sim.machines.world import World
 from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
 from dynafast.sim.profiles import PROFILES, Profile
@@ -30,25 +33,31 @@ from dynafast.storage.interface import NEW_FORMAT
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
 REGION_DISTANCES_MS = (2, 15, 40, 100)  # the same, if each region has quorums of its own
-LOST_REGION_ONE_IN = 3
+REGION_ENDINGS = ("lose_region", "close_region", None, None)
 # The first two shape the cluster in their own way. The probes of the others assume that all hosts share one quorum.
 WITHOUT_REGIONS = frozenset({"lose_host", "lose_zone", "sick", "overload"})
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
 EARLIER_FORMATS = (2, 2, 3, 4, 4)
 GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
-COUNTERS_ONE_IN = 4  # of the seeds that have faults, but none of `WITHOUT_COUNTERS` and no workload
+THREE_REGIONS_ONE_IN = 4  # of the seeds that draw regions
 COUNTER_USERS = 3
-# The first two can lose the only copy of an item that has no history. The probes of the others account for all load.
-WITHOUT_COUNTERS = frozenset({"backup", "corrupt_file", "sick", "overload"})
+VISITORS = 4
+PIPELINE_USERS = 2
+CLIENT_DISTANCES_MS = (10, 40, 100)
+PROBED = frozenset({"sick", "overload"})  # the probes of these faults account for all load and all other faults
+UNBUDGETED = frozenset({"backup", "corrupt_file"})  # these can lose the only copy of a key that has no history
+AIMED_ONE_IN = 2  # of the seeds that draw faults
+AIMED_SHARE = 0.2  # of all steps; most of those never occur in a run
+UNREPAIRED_ONE_IN = 3
+TWO_COPIES_ONE_IN = 6
 TOUR_CLIENTS_MAX = 6
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
-COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
 AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
 FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(size=8192))
 FULL_COPY_TRIPS = 250  # between regions, which a mirror may need for a full copy and its sweep
 IDLE_LOG_RATE = 1000  # bytes per second, enough for the checkpoints of publishers after the clients have stopped
 # Importing these modules registers their faults.
-SOURCES = (failures, operators, clock_faults, sickness, domains, files, restarts, region_faults)
+SOURCES = (failures, operators, clock_faults, sickness, domains, files, restarts, region_faults, interruptions)
 
 
 def named_faults(text: str) -> frozenset[str] | None:
@@ -96,12 +105,19 @@ def _draw_weights(world: World, rng: Random, swarm: Random, faults: Iterable[str
 
 
 def draw_workloads(seed: int, *, always: bool) -> tuple[str, ...]:
-    """Return the workloads that a seed combines: mostly none, unless *always*. The gateway's is the slowest by far."""
-    rng = World(seed).random("workloads")
-    is_combined = not rng.randrange(COMBINED_ONE_IN) or always
-    others = [name for name in WORKLOADS if name != "dynamodb"]
-    drawn = rng.sample(others, rng.randint(1, len(others))) + ["dynamodb"] * (rng.random() < 0.3 and HAS_GATEWAY)
-    return tuple(name for name in WORKLOADS if name in drawn and is_combined)
+    """Return the workloads that a seed draws: mostly none, unless *always*."""
+    possible = [name for name in WORKLOADS if name != "dynamodb" or HAS_GATEWAY]
+    drawn = {name for name in possible if draws(seed, name)}
+    if always:
+        rng = World(seed).random("workloads")
+        drawn.update(rng.sample(possible, rng.randint(1, len(possible) - 1)))
+    return tuple(name for name in WORKLOADS if name in drawn)
+
+
+def draw_regions(seed: int, nodes: int) -> int:
+    """Return how many regions a seed draws for a cluster of so many nodes: mostly none."""
+    count = 2 if World(seed).random("region count").randrange(THREE_REGIONS_ONE_IN) else 3
+    return count if draws(seed, "regions") and nodes > count else 0
 
 
 def draw(
@@ -180,7 +196,6 @@ def draw(
         options.zones = 3
     if workloads:
         options.workloads = tuple(name for name in WORKLOADS if name in workloads)
-        options.visitors = options.redis_users = 0  # workloads account for every ordinary key
         options = replace(options, **draw_quorums(world.random("quorums"), nodes))
         rng = world.random("feed")
         if "feed" in workloads or "standby" in workloads or rng.random() < 0.7:  # for streams and increments
@@ -197,10 +212,44 @@ def draw(
             options.gc_wait_ms = TIMEOUT_MAX_MS
     if regions:
         _add_regions(world.random("local quorums"), options, regions, draws_faults=faults is None)
-    may_count = options.weights and not workloads and WITHOUT_COUNTERS.isdisjoint(options.weights)
-    if may_count and not world.random("counters").randrange(COUNTERS_ONE_IN):
-        options.counter_users = COUNTER_USERS
+    if options.weights and PROBED.isdisjoint(options.weights):
+        _add_users(world, options)
+        if faults is None:
+            _add_interruptions(world.seed, options)
+            _sharpen(world.random("sharpness"), options)
     return options
+
+
+def _add_users(world: World, options: Options) -> None:
+    """Add the features that bring users of their own, or move users away."""
+    seed = world.seed
+    if draws(seed, "distant-clients"):
+        options.client_distance_ms = world.random("client distance").choice(CLIENT_DISTANCES_MS)
+    if UNBUDGETED.isdisjoint(options.weights):
+        options.visitors = VISITORS * draws(seed, "sessions")
+        options.counter_users = COUNTER_USERS * draws(seed, "counters")
+        options.pipeline_users = PIPELINE_USERS * draws(seed, "pipelines")
+
+
+def _add_interruptions(seed: int, options: Options) -> None:
+    """Add the features that are faults. A cluster without regions restarts as a whole."""
+    if draws(seed, "hedges"):
+        options.weights["hiccup"] = max(options.weights.values())
+    if draws(seed, "region-restarts"):
+        options.single_faults += ("restart_region" if options.regions else "restart_all",)
+    if draws(seed, "idle-hours"):
+        options.single_faults += ("idle",)
+
+
+def _sharpen(rng: Random, options: Options) -> None:
+    """Let some runs aim their faults, and take from some what would hide a lost copy."""
+    aims = tuple(step for step in STEPS if rng.random() < AIMED_SHARE)
+    if not rng.randrange(AIMED_ONE_IN):
+        options.aims = aims
+    options.repairs = bool(rng.randrange(UNREPAIRED_ONE_IN))
+    if not rng.randrange(TWO_COPIES_ONE_IN) and options.replicas == 3 and not options.workloads:
+        options.replicas = 2
+        options.r, options.w = rng.choice([(1, 2), (1, 2), (2, 1), (2, 2)])
 
 
 def _add_regions(rng: Random, options: Options, count: int, *, draws_faults: bool) -> None:
@@ -210,9 +259,9 @@ def _add_regions(rng: Random, options: Options, count: int, *, draws_faults: boo
     options.r, options.w = min(options.r, options.replicas), min(options.w, options.replicas)
     if draws_faults:
         options.weights["cut_region"] = rng.choice([2, 5])
-        is_budgeted = not (options.visitors or options.redis_users or options.hot_users or options.workloads)
-        if is_budgeted and not rng.randrange(LOST_REGION_ONE_IN):
-            options.weights["lose_region"] = 5
+        # The mirrors, backups and gateways of workloads would keep the addresses of a region that has gone.
+        if (ending := rng.choice(REGION_ENDINGS)) and not options.workloads:
+            options.weights[ending] = 5
 
 
 def _draw_format(rng: Random, options: Options) -> int:

@@ -59,6 +59,11 @@ class Options:
     visitors: int = 0  # of a web site, beside the clients
     redis_users: int = 0  # who set and delete ordinary keys, beside the clients
     counter_users: int = 0  # programs that add to counters, beside the clients
+    pipeline_users: int = 0  # who send pipelines of Redis commands, beside the clients
+    client_distance_ms: int = 0  # how long bytes take between every other program and any node
+    single_faults: tuple[str, ...] = ()  # these strike once, besides those in `weights`
+    aims: tuple[str, ...] = ()  # the steps of protocols just after which faults strike
+    repairs: bool = True  # whether anti-entropy and read repair run while faults strike
     only_busy: bool = False  # whether overload is the only fault, and the clients' timeouts and quorums allow for it
     cold_copies: bool = False  # whether a machine that is stopped leaves a copy of its disk
     cache_bytes: int  # of the records that a node keeps in memory
@@ -83,6 +88,11 @@ class Options:
         return not self.weights or self.only_busy
 
     @property
+    def has_crowds(self) -> bool:
+        """Whether there are users whose ordinary keys have no history."""
+        return bool(self.visitors or self.redis_users or self.counter_users or self.pipeline_users)
+
+    @property
     def hosts(self) -> int:
         """The number of hosts at the start."""
         return ceil(self.nodes / self.workers)
@@ -92,5 +102,6 @@ class Options:
         shown = asdict(self)
         habits = shown.pop("habits")
         weights = shown.pop("weights")
+        shown["aims"] = ",".join(self.aims) or "none"
         lines = [f"{name}={value}" for name, value in {**shown, **habits}.items()]
         return [*lines, "faults=" + (",".join(f"{name}:{weight}" for name, weight in weights.items()) or "none")]

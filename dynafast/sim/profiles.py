@@ -28,7 +28,6 @@ class FixedOptions(TypedDict, total=False):
     blind: bool
     sessions: bool
     hot_users: int
-    visitors: int
     redis_users: int
     only_busy: bool
     cold_copies: bool
@@ -200,7 +199,7 @@ PROFILES = {
     "sessions": Profile(  # logins, logouts and touches during and just after outages of several machines
         chance=Chance(6),
         faults={"kill": 4, "partition": 3, "pause": 1, "one_way": 1, "mute": 1, "starve": 1, "narrow": 1},
-        options=BUSY | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3, "visitors": 4},
+        options=BUSY | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3},
         habits={"think_ms": 400, "timeout_ms": 2000, "atomic": 0.0},
     ),
     "sick": Profile(  # one machine, all the time

@@ -8,11 +8,11 @@ import gc
 import traceback
 from collections import Counter
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from importlib import import_module
 from random import Random
-from typing import IO
+from typing import IO, Protocol
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import FrameReader
@@ -20,28 +20,34 @@ from dynafast._ext.sim.wires import End
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
-from dynafast.sim.bugs.patches import nothing
+from dynafast.sim import features
 from dynafast.sim.checks import derived, excuses, invariants, waiting
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.checks.margin import MarginWatch
+from dynafast.sim.checks.promises import PromiseWatch
 from dynafast.sim.checks.regions import RegionWatch
 from dynafast.sim.checks.tolerance import ToleranceWatch
 from dynafast.sim.coverage import rules, watching
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
+from dynafast.sim.faults.aimed import Aim
 from dynafast.sim.faults.operators import OperatorRequest, reconcile_members, start_over
 from dynafast.sim.faults.registry import FAULTS, GROUPS, CannotStrike
 from dynafast.sim.machines.cluster import HEALTHY, SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.joining import Joiner
+from dynafast.sim.machines.traffic import Traffic
 from dynafast.sim.machines.world import MS, SECOND, World
+from dynafast.sim.nets import without_repair
 from dynafast.sim.options import Options
 from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.counters import CounterUsers
 from dynafast.sim.workloads.hot_keys import HotKeys
+from dynafast.sim.workloads.pipelines import PipelineUsers
 from dynafast.sim.workloads.programs import Task
 from dynafast.sim.workloads.redis_users import RedisUsers
 from dynafast.sim.workloads.upgrade import Upgrader
@@ -53,10 +59,20 @@ SAFETY_NS = 60 * SECOND  # the phase ends then, even if clients have not done al
 QUIET_NS = 3 * SECOND  # at rest, nodes send nothing for repair or transfer for so long
 SWEEP_NS = 10 * SECOND  # how long nodes may take to find a tombstone that is old enough
 POLL_NS = 20 * MS
+SINGLE_FAULT_NS = 4 * SECOND  # such a fault is due within this time, since many runs are no longer
 COLLECTED_COUNT = 50_000  # the garbage collector runs after so many new objects that were not freed
 REPAIRS = frozenset({Op.FETCH, Op.STORE, Op.REPLACE, Op.KEYS, Op.READ, Op.MERGE, Op.TREE, Op.CLAIM, Op.GIVE})
 
 Phases = Generator[None, None, None]  # a workload
+
+
+class Crowd(Protocol):
+    """Users who work beside the clients, with keys and checks of their own."""
+
+    tasks: list[Task]
+
+    def check(self) -> None:
+        """Check their keys in the converged cluster."""
 
 
 @dataclass(slots=True)
@@ -85,11 +101,15 @@ class Simulation(SimulatedCluster):
         self._clients: list[Task] = []
         self._resets_clocks = False  # whether an operator looks for nodes that are ahead
         self._switch: Upgrader | None = None
-        self._crowds: list[
-            HotKeys | RedisUsers | Visitors | CounterUsers
-        ] = []  # they have keys and checks of their own
+        self._crowds: list[Crowd] = []
         self._counter_users: CounterUsers | None = None
         self.reached: set[str] = set()
+
+    def watch_margin(self) -> None:
+        """Check each write of a disk and each response of a node, and aim faults at them. Call this before `set_up`."""
+        margin = MarginWatch(self)
+        self.audit = margin.changed
+        self.traffic = Traffic([margin, PromiseWatch(), Aim(self, self.reached)])
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
@@ -160,6 +180,7 @@ class Simulation(SimulatedCluster):
             HotKeys(self, self.options.hot_users),
             RedisUsers(self, self.options.redis_users),
             Visitors(self, self.options.visitors),
+            PipelineUsers(self, self.options.pipeline_users),
         ]
         if self.options.counter_users:
             self._counter_users = CounterUsers(self, self.options.counter_users)
@@ -172,17 +193,22 @@ class Simulation(SimulatedCluster):
             AvailabilityWatch(self).watch()
         if self.format < NEW_FORMAT:
             self._switch = Upgrader(self)
-        until_ns = self.world.now + SAFETY_NS
-        if self.options.gc_wait_ms and not self.options.workloads:  # those would not pause
-            self._run_until(lambda: self.ops >= self.options.ops // 2, SAFETY_NS // 2)
-            until_ns += self._lull()
-        if self.may_continue():
-            self.world.run(until_ns)
+        with nullcontext() if self.options.repairs else without_repair():
+            self._work()
         self._over = True
         for unrest in self.lasting:
             self.wait(unrest)
         if not self.options.weights:
             self.check_no_errors()
+
+    def _work(self) -> None:
+        """Run until the clients have done their operations, or their time is up."""
+        until_ns = self.world.now + SAFETY_NS
+        if self.options.gc_wait_ms and not self.options.workloads:  # those would not pause
+            self._run_until(lambda: self.ops >= self.options.ops // 2, SAFETY_NS // 2)
+            until_ns += self._lull()
+        while self.may_continue() and self.world.now < until_ns + self.idle_ns:
+            self.world.run(until_ns + self.idle_ns)
 
     def _lull(self) -> int:
         """Pause clients and faults until GC finds a tombstone that is old enough, and return how long that took.
@@ -217,6 +243,9 @@ class Simulation(SimulatedCluster):
         self.faulty = bool(self.options.weights)
         if self.faulty:
             self._schedule_fault(self.world.random(f"faults{self.name}"))
+        for name in self.options.single_faults:
+            rng = self.world.random(f"single/{name}")
+            self.world.after(rng.randrange(SINGLE_FAULT_NS), self._strike_once, name, rng)
 
     def _schedule_fault(self, rng: Random) -> None:
         self.world.after(int(rng.expovariate(1.0) * self.options.fault_ms * MS) + 1, self._strike, rng)
@@ -226,11 +255,22 @@ class Simulation(SimulatedCluster):
             return
         weights = self.options.weights
         name = rng.choices(list(weights), list(weights.values()))[0]
-        if len(self._wounds) < self.options.most_faults and not self.is_lull:
-            with suppress(CannotStrike):
-                self.world.trace(f"fault {name} {FAULTS[name](self, rng)}")
-                self.faults[name] += 1
+        if self.may_strike():
+            self._try_fault(name, rng)
         self._schedule_fault(rng)
+
+    def _strike_once(self, name: str, rng: Random) -> None:
+        """Let a fault strike as soon as it can."""
+        if self.faulty and (self.is_lull or not self._try_fault(name, rng)):
+            self.world.after(5 * POLL_NS, self._strike_once, name, rng)
+
+    def _try_fault(self, name: str, rng: Random) -> bool:
+        try:
+            self.world.trace(f"fault {name} {FAULTS[name](self, rng)}")
+        except CannotStrike:
+            return False
+        self.faults[name] += 1
+        return True
 
     def end_faults(self) -> None:
         """Take all faults back, and start the machines that are down."""
@@ -293,6 +333,9 @@ class Simulation(SimulatedCluster):
             crowd.check()
         if self.faults.keys() & set(GROUPS["clocks"]):
             clock_faults.check_recovered(self)
+
+    def set_time_back(self) -> None:
+        """Check that counters survive a reset of the cluster's time. No other check can follow this one."""
         if self._counter_users is not None:
             self._counter_users.check_setback(self.unrest)
 
@@ -328,7 +371,7 @@ class Simulation(SimulatedCluster):
             virtual_s=self.world.now / SECOND,
             unchecked=tuple(self.unchecked),
             excused=dict(self.excused),
-            reached=rules().intersection(self.reached),
+            reached=rules().intersection({*self.reached, *features.occurred(self.options, self.faults)}),
         )
 
 
@@ -375,12 +418,13 @@ def simulate(
     for line in options.lines():
         world.trace(f"option {line}")
     sim = Simulation(options, world)
+    sim.watch_margin()
     if recorder is not None:
         recorder.watch(sim)
     try:
         with watching(sim.reached, once=True), injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
             runs = [stack.enter_context(closing(_workload(name)(sim))) for name in options.workloads]
-            for phase in (sim.set_up, sim.safety, sim.liveness, nothing):
+            for phase in (sim.set_up, sim.safety, sim.liveness, sim.set_time_back):
                 for run in runs:
                     next(run, None)
                 phase()

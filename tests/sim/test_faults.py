@@ -20,6 +20,11 @@ from tests.sim.seeds import seeds_that_draw
 KEY = b"key"
 
 
+def of_profile(options):
+    """Return the faults of a run, without the one that a feature adds."""
+    return {name: weight for name, weight in options.weights.items() if name != "hiccup"}
+
+
 class Client:
     """A client that is connected to the first holder of a key, and writes it when told to."""
 
@@ -112,14 +117,14 @@ def test_profiles_name_only_faults_that_exist() -> None:
 
 def test_seeds_can_draw_every_fault() -> None:
     in_profiles = {name for profile in PROFILES.values() for name in profile.faults}
-    with_regions = [draw(World(seed), nodes=6, ops=1, faults=None, regions=2).weights for seed in range(1, 30)]
+    drawn = [draw(World(seed), nodes=6, ops=1, faults=None, regions=seed % 2 * 2) for seed in range(1, 100)]
     only_named = {name for name, frequency in FREQUENCIES.items() if frequency is Frequency.ONLY_NAMED}
-    assert only_named <= in_profiles.union(*with_regions)
+    assert only_named <= in_profiles.union(*({*one.weights, *one.single_faults} for one in drawn))
 
 
 @pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])
 def test_fault_has_runs_of_its_own_and_strikes_nowhere_else(name: str) -> None:
-    drawn = [draw(World(seed), nodes=5, ops=1, faults=None).weights for seed in range(1, 201)]
+    drawn = [of_profile(draw(World(seed), nodes=5, ops=1, faults=None)) for seed in range(1, 201)]
     several = [PROFILES[one].faults for one in ("brief", "atomic", "hot")]  # they have several of these faults
     kind = [weights for weights in drawn if name in weights and weights not in several]
     assert 10 <= len(kind) <= 30
@@ -129,7 +134,7 @@ def test_fault_has_runs_of_its_own_and_strikes_nowhere_else(name: str) -> None:
 @pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])
 def test_run_of_its_kind_holds(name: str) -> None:
     strikes = 0
-    for seed in islice(seeds_that_draw(lambda options: options.weights == PROFILES[name].faults), 10):
+    for seed in islice(seeds_that_draw(lambda options: of_profile(options) == PROFILES[name].faults), 10):
         result = simulate(seed, ops=500)
         assert result.violation is None, f"simulate({seed}, ops=500): {result.violation}"
         strikes += result.faults.get(name, 0)

@@ -44,8 +44,9 @@ def test_a_workload_finds_an_injected_bug_without_any_fault(bug: str, workloads:
 
 def test_some_seeds_combine_workloads_and_all_do_on_request():
     drawn = Counter(draw_workloads(seed, always=False) for seed in range(1000))
-    assert 800 < drawn[()] < 950
-    assert WORKLOADS in drawn
+    assert 750 < drawn[()] < 850
+    assert set().union(*drawn) == set(WORKLOADS)
+    assert max(map(len, drawn)) > 1
     assert all(draw_workloads(seed, always=True) for seed in range(100))
 
 

@@ -7,7 +7,6 @@ that has seen that one, has an intact and synced copy on another disk.
 from collections.abc import Sequence
 
 from dynafast._ext.data.atomic import ACCEPTED
-from dynafast.client.counters.layout import window_id
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.history import KeyHistory, joined
@@ -75,13 +74,13 @@ class Budget:
 
     def allows_loss(self, host: Host, keys: "list[KeyHistory] | None" = None) -> bool:
         """Whether a machine may lose its records of *keys* (None: of all)."""
-        if keys is None and self._sim.options.counter_users and not self._spares_counters(host):
+        if keys is None and self._sim.options.has_crowds and not self._spares_crowds(host):
             return False
         return all(self._spared(host, history) for history in self._sim.histories if keys is None or history in keys)
 
-    def _spares_counters(self, host: Host) -> bool:
-        """Whether other disks have all that the disk of *host* has of counters, acknowledged or not."""
-        keys = [key for object_key in host.disk.object_keys() if window_id(key := object_key[8:])]
+    def _spares_crowds(self, host: Host) -> bool:
+        """Whether other disks have all that the disk of *host* has of keys without a history, acknowledged or not."""
+        keys = [key for object_key in host.disk.object_keys() if self._sim.history_of(key := object_key[8:]) is None]
         return all(
             self._elsewhere(host, key).get(actor, 0) >= counter
             for key in keys

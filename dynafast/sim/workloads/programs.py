@@ -121,6 +121,7 @@ class Program(Owner):
             random=(luck := _Luck(f"{sim.world.seed}/library/{name}")),
             zone=sim.world.random(f"zone/{name}").choice(zones),
         )
+        self._distance_ns = sim.world.random(f"distance/{name}").choice([0, sim.options.client_distance_ms * MS])
         self.core.program = luck.program = self
         self.core.region = sim.facts.regions[self.region] if sim.facts.regions else None
 
@@ -216,6 +217,7 @@ class Program(Owner):
             self.core.lost(link, "nobody listens there")
         else:
             end.tag = link
+            end.extra_ns = end.far.extra_ns = self._distance_ns
             self._ends[link] = end
             self.core.connected(link)
         self._perform_effects()

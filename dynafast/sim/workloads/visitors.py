@@ -15,6 +15,7 @@ from dynafast.errors import DynafastError
 from dynafast.sessions.ids import original_id
 from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.markers import check_marker
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -24,7 +25,7 @@ from dynafast.storage.interface import NEW_FORMAT
 
 TABS = 2
 LIFETIME_MS = 86_400_000
-TTLS_MS = (LIFETIME_MS // 4, LIFETIME_MS // 2)  # no session expires during a run
+TTLS_MS = (LIFETIME_MS // 4, LIFETIME_MS // 2)  # sessions expire only if hours are skipped, or clocks leap
 PAUSE_NS = 2000 * MS  # between two pages of a tab, at most
 PAGES = ("change", "change", "renew", "renew", "log in", "log in again", "log out")
 
@@ -35,7 +36,7 @@ class Visitor:
 
     Attributes:
         data: all that they have tried to save.
-        saved: the ids under which a save was acknowledged.
+        saved: the ids under which a save was acknowledged, each with the time at which its first page began.
         ending: the ids for which a logout or a change of id has begun.
         ended: those for which it was acknowledged.
         logouts: the ids for which a logout has begun.
@@ -47,7 +48,7 @@ class Visitor:
     name: str
     cookie: str | None = None
     data: set[bytes] = field(default_factory=set)
-    saved: set[str | None] = field(default_factory=set)
+    saved: dict[str | None, int] = field(default_factory=dict)
     ending: set[str | None] = field(default_factory=set)
     ended: set[str | None] = field(default_factory=set)
     logouts: set[str | None] = field(default_factory=set)
@@ -97,10 +98,12 @@ class Visitors:
         """Load every session from the converged cluster."""
         for visitor in self._visitors:
             server = Program(self._sim, f"last {visitor.name}")
-            for id in sorted(filter(None, visitor.saved | visitor.ended)):
+            for id in sorted(filter(None, visitor.saved.keys() | visitor.ended)):
                 session = server.call(_running(partial(Rules.load, id=id)))
                 if id in visitor.ended and session.data is not None:
                     raise ViolationError("logout-holds", f"the ended session {id} has {session.data!r}")
+                if excuses.granted(excuses.for_expired_session(self._sim, visitor.saved.get(id, 0), min(TTLS_MS))):
+                    continue
                 if id in visitor.ended and self._sim.options.regions:
                     check_marker(session, visitor.deadlines_ms.get(id, 0))
                 if visitor.must_keep(id) and session.data not in visitor.data:
@@ -118,6 +121,7 @@ class Visitors:
         page, ttl_ms = rng.choice(PAGES), rng.choice(TTLS_MS)
         data = b"%s-%d" % (visitor.name.encode(), len(visitor.data))
         visitor.data.add(data)
+        began_ns = self._sim.world.now
         loaded: Session = yield from server.calling(_running(lambda rules: rules.load(visitor.cookie)))
         yield Sleep(rng.randrange(1, PAUSE_NS // 2))
         if page in ("log in", "log in again", "log out"):
@@ -141,7 +145,7 @@ class Visitors:
         else:
             data = data if page == "change" else loaded.data or data
             saved = yield from server.calling(_running(lambda rules: rules.save(loaded, data, ttl_ms, anonymous=True)))
-        visitor.saved.add(saved.id)
+        visitor.saved.setdefault(saved.id, began_ns)
         if saved._save is not None:
             visitor.deadlines_ms[saved.id] = saved._save.deadline_ms
         visitor.cookie = saved.id

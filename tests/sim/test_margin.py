@@ -1,0 +1,134 @@
+"""The checks of the margin notice a missing copy or sync at once, without the second fault that would show it."""
+
+from functools import partial
+
+import pytest
+
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.gc import epochs
+from dynafast.core.gc.barrier import Barriers
+from dynafast.core.membership.leave import Leave
+from dynafast.core.transfer import receiver
+from dynafast.core.transfer.scheduler import Step
+from dynafast.core.transfer.sender import TransferSender
+from dynafast.protocol import Status
+from dynafast.sim.bugs.patches import WITHOUT_SYNC, applied, around, during, instead, nothing
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.registry import injected, scenarios
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
+from dynafast.storage.interface import Batch
+
+
+def watched(**options):
+    stage = ScenarioCluster(**options)
+    stage.sim.watch_margin()
+    stage.begin()
+    return stage
+
+
+def write(nodes=3):
+    stage = watched(nodes=nodes)
+    stage.put(stage.holders(KEY)[0], KEY, b"value")
+
+
+def change(nodes=3):
+    stage = watched(nodes=nodes)
+    stage.change(stage.holders(KEY)[0], KEY, "set", b"value")
+
+
+def join():
+    stage = watched(nodes=3)
+    stage.fill(20)
+    stage.grow()
+
+
+def delete():
+    stage = watched(nodes=3)
+    stage.put(stage.hosts[0], KEY, None, stage.put(stage.hosts[0], KEY, b"value"))
+    stage.until(lambda: not any(stage.stores(host, KEY) for host in stage.hosts), "the tombstone is collected")
+
+
+def leave_with_a_hint():
+    stage = watched(nodes=5)
+    home, _, away = stage.holders(KEY)
+    others = stage.others(KEY)
+    stage.take_down(away)
+    stage.put(home, KEY, b"value")
+    stage.wait(1)
+    [fallback] = [host for host in others if stage.stores(host, KEY)]
+    # The seats of a node cannot move while another member is down, so end the departure by hand.
+    with applied(instead(Leave, "_tell", nothing)):
+        fallback.node.cluster.change_own(Batch(), status=Status.LEFT)
+
+
+def scenario(name):
+    def play():
+        function, _ = scenarios()[name]
+        stage = watched(**vars(function).get("options", {}))
+        function(stage)
+        stage.finish()
+
+    return play
+
+
+def without_copying(transfer):
+    yield Step.CLEAR
+    yield Step.ASK
+    transfer.donors.clear()
+    yield Step.SERVE
+
+
+def keep_the_seat(change_own, cluster, batch, **changes):
+    change_own(cluster, batch, modes=changes["modes"])
+
+
+def stay_in_the_epoch(_enter, cluster, epoch, view):
+    epochs.check_view(cluster, view)
+
+
+@pytest.mark.parametrize(
+    ("run", "bug", "failure"),
+    [
+        (write, "ack-before-flush", "promise-is-synced: .* responds to STORE"),
+        (partial(write, nodes=1), "ack-before-flush", "quorums-overlap: .* confirms a write"),
+        (partial(change, nodes=1), "change-alone-unsynced", "quorums-overlap: .* confirms version"),
+        (change, "vote-before-flush", "promise-is-synced: .* responds to PREPARE"),
+        (scenario("hints-wait-for-their-replicas"), "drop-hint", "copies-kept"),
+        (scenario("hint-delivered-long-after-a-deletion"), "reap-targets-only", "collected-safely: .* an older value"),
+    ],
+)
+def test_an_injected_bug_is_noticed_at_its_step(run, bug, failure):
+    run()
+    with injected([bug]), pytest.raises(ViolationError, match=failure):
+        run()
+
+
+@pytest.mark.parametrize(
+    ("run", "patch", "failure"),
+    [
+        (join, during(TransferSender, "_give", WITHOUT_SYNC), "promise-is-synced: .* responds to GIVE"),
+        (join, during(TransferSender, "_give", around(ClusterState, "change_own", keep_the_seat)), "one-owner"),
+        (join, instead(receiver, "steps", without_copying), "quorums-overlap: .* takes a seat"),
+        (delete, during(Barriers, "_handle_barrier", WITHOUT_SYNC), "promise-is-synced: .* responds to GC_FENCE"),
+        (delete, around(epochs, "enter", stay_in_the_epoch), "collected-safely: .* would accept"),
+    ],
+)
+def test_a_missing_step_is_noticed_without_any_fault(run, patch, failure):
+    run()
+    with applied(patch), pytest.raises(ViolationError, match=failure):
+        run()
+
+
+def test_a_node_must_not_leave_with_a_hint():
+    with pytest.raises(ViolationError, match="copies-kept"):
+        leave_with_a_hint()
+
+
+def test_an_entry_must_be_synced_before_others_hear_of_it():
+    stage = watched(nodes=3)
+    host = stage.hosts[0]
+    host.slow = 100_000
+    host.node.cluster._after_sync = lambda done: done()
+    host.node.cluster.change_own(Batch(), weight=2)
+    with pytest.raises(ViolationError, match=r"promise-is-synced: version \d+ of the entry of n0"):
+        stage.wait(2)
