@@ -15,6 +15,7 @@ APPLY_NUMBER_MAX = 2**62 - 1  # of its counters and timestamps, which leaves roo
 STAMP_AGE_MAX_MS = (
     5_000  # of a new write; a record outlasts its rank by this long, so no node has forgotten a later one
 )
+STAMP_LEAD_MAX_MS = 500  # by which a client ranks a write above its own time, to make up for its distance
 APPLY_AGE_MAX_MS = 60_000  # an older one is refused: what would override it may have expired and been swept
 PAGE_MAX_COUNT = 1024  # states in one APPLY_PAGE
 PAGE_VERSIONS_MAX_COUNT = 16  # of one of these; a state with more is left to APPLY

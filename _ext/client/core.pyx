@@ -247,7 +247,7 @@ cdef class Core:
         if not link.queue and not link.out.size:
             return b""
         now = self.now()
-        return link.output(now, self.present(now))
+        return link.output(now, self.present(now), _lead(self, link))
 
     cpdef bint is_alone(self, ticket) except -1:
         """Whether *ticket* is a request on an open connection, and nothing is expected on any other connection."""
@@ -773,3 +773,19 @@ cdef bint _would_change_region(Core core, Link link, Request request) except -1:
 
 cdef str _in_other_region(Link link):
     return f"is in region {link.region}, but this client belongs to another: give it only addresses of one region"
+
+
+cdef uint64_t _lead(Core core, Link link) except? 0:
+    """Return what to add to the client's time, so that a put on *link* is not stamped before its call began.
+
+    A timestamp is as old as the way back of its response, which is at most the round trip. The client keeps the best
+    one, so its time lags by no more than the shortest round trip. Nodes round their time down to milliseconds anyway.
+    """
+    cdef double lag_s = link.shortest_s
+    cdef Link other
+    if lag_s < 0.001 or not link.takes_leads:
+        return 0
+    for other in core.links.values():
+        if other.state == OPEN:
+            lag_s = min(lag_s, other.shortest_s)
+    return 0 if lag_s < 0.001 else <uint64_t>(lag_s * ms_to_time(1000))

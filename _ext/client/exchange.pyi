@@ -10,6 +10,8 @@ from dynafast.errors import DynafastError
 
 __all__ = ["Batch", "Exchange", "Steps", "Wait", "advance"]
 
+ALWAYS_LISTED: tuple[str, ...]
+
 _A = TypeVar("_A", bound=Response)
 _R = TypeVar("_R", covariant=True)
 _S = TypeVar("_S")

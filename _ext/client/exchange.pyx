@@ -25,7 +25,7 @@ from dynafast.errors import (
     RequestTimeoutError,
     WriteUncertainError,
 )
-from dynafast.limits import STAMP_AGE_MAX_MS
+from dynafast.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
 from dynafast.protocol import Next, Op, is_uint, meaning
 
 from cpython.object cimport PyObject
@@ -158,6 +158,8 @@ cdef class Exchange(Steps):
         return 0
 
     cdef bint proceed(self) except -1:
+        if self.response is not None:   # it has waited for its rank
+            return True
         if self.is_resting:
             self.is_resting = False
         elif self.address is None and self.probe is None:
@@ -177,7 +179,7 @@ cdef class Exchange(Steps):
                 self.end_race()
                 continue
             if self.judge():
-                return True
+                return not (self.request.rank and _awaits_rank(self))
             self.address = None
             if self.core.now() >= self.deadline:
                 raise _outcome(self, self.failure)
@@ -451,8 +453,8 @@ cdef class Exchange(Steps):
         if (time > self.request.first_sent) != (error.code == "late"):
             return False
         self.request.first_sent = time
-        if self.request.op == PUT and is_uint(error.details.get("rank")):
-            self.request.options = {**self.request.options, "rank": error.details["rank"]}
+        rank = error.details.get("rank")
+        self.request.rank = rank if self.request.op == PUT and is_uint(rank) else 0
         return True
 
     cdef double pause_s(self) except? -1:
@@ -569,6 +571,20 @@ cdef double _retry_after_s(Exchange exchange) except? -1:
     return retry_after_ms / 1000 * exchange.core.random.uniform(1.0, 1.25)
 
 
+cdef bint _awaits_rank(Exchange exchange) except -1:
+    """Pause until the rank of an acknowledged put has passed, so that a call which begins afterwards ranks above it.
+
+    This is Spanner's commit wait. The round trip usually covers it, unless all earlier ones have been slower.
+    """
+    cdef double now = exchange.core.now()
+    cdef double ahead_ms = <double>time_to_ms(exchange.request.rank) - <double>time_to_ms(exchange.core.present(now))
+    if not 1 < ahead_ms <= STAMP_LEAD_MAX_MS:   # a rank that is further ahead comes from a wrong clock
+        return False
+    exchange.until = min(now + ahead_ms / 1000, exchange.deadline)
+    exchange.ticket = None
+    return True
+
+
 cdef int _check_stamp(Exchange exchange, Written written) except -1:
     """Raise WriteUncertainError if a retry has stored its write under a stamp that was stale from the start.
 
@@ -577,9 +593,8 @@ cdef int _check_stamp(Exchange exchange, Written written) except -1:
     """
     cdef Request request = exchange.request
     cdef double took_ms = 1000 * (exchange.core.now() - exchange.first_asked_at)
-    if injected("stale-retry-succeeds"): return 0
-    if written.dot_and_time[2] != request.first_sent:   # the version is that of the first attempt, or was only touched
-        return 0
+    if written.dot_and_time[2] not in (request.first_sent, request.rank):
+        return 0                        # the version is that of the first attempt, or was only touched
     if time_to_ms(written.told) > time_to_ms(request.first_sent) + took_ms + STAMP_AGE_MAX_MS:
         raise WriteUncertainError(
             "outcome unknown: the write was retried with a timestamp from before a step of the cluster's time, so an"

@@ -60,8 +60,7 @@ cdef class Degradation:
             _cap(options, "dw", reachable)
         if options == before:
             return False
-        if injected("degrade-as-new-write"): self.request.repeat, self.request.first_sent = False, 0
-        if injected("degrade-as-new-write"): self.request.fields = wrong.with_new_id(self.request.fields)
+        if injected("degrade-as-new-write"): self.request.fields = wrong.as_new_write(self.request)
         self.lowered = True
         return True
 

@@ -5,7 +5,7 @@
 # costs a quorum read, and cannot take a new timestamp. The first attempt stays in flight. So after a false alarm, the
 # client still learns the outcome of both copies.
 
-cdef tuple _ALWAYS_LISTED = ("set", "add")  # actions whose success leaves a trace in the key
+ALWAYS_LISTED = ("set", "add")  # actions whose success leaves a trace in the key
 cdef tuple _LISTED_REFUSALS = ("conflict", "fenced", "not-a-number")
 
 
@@ -22,8 +22,7 @@ cdef bint holds_for_all_copies(Request request, response) except -1:
     """
     if not isinstance(response, Response):
         return False
-    if injected("hedged-change-trusts-first"): return True
-    return request.op == PUT or request.fields[1] in _ALWAYS_LISTED
+    return request.op == PUT or request.fields[1] in ALWAYS_LISTED
 
 
 cdef bint is_unknown(Ticket ticket) except -1:

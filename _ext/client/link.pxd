@@ -23,6 +23,7 @@ cdef class Ticket:
     cdef readonly object failure
     cdef Request request
     cdef Py_ssize_t size
+    cdef double handed_at
 
     cdef bint is_settled(self) noexcept
 
@@ -48,6 +49,9 @@ cdef class Link:
     cdef double usual_s             # the latency of requests for keys, smoothed; 0: unknown
     cdef Silence silence            # the check that has begun since `heard_at`, or None
     cdef readonly uint64_t time
+    cdef double shortest_s          # of the round trips that have brought a time
+    cdef bint takes_leads           # the node checks the age of a put that has a rank of its client's choice
+    cdef uint64_t last_rank         # that a put has got here
     cdef str region                 # that the node's HELLO has named; None: the cluster has no regions
     cdef uint64_t era               # that the node's HELLO has stated
     cdef public bint full
@@ -70,7 +74,7 @@ cdef class Link:
 
     cpdef Ticket send(self, Request request, double deadline, owner)
     cpdef bint recall(self, Ticket ticket)
-    cpdef bytes output(self, double now, uint64_t time)
+    cpdef bytes output(self, double now, uint64_t time, uint64_t lead=*)
     cpdef list receive(self, bytes data, double now)
     cpdef list lose(self, failure)
     cpdef ping(self, double now)

@@ -19,6 +19,7 @@ from dynafast.errors import (
     RefusedError,
     RequestError,
 )
+from dynafast.limits import STAMP_LEAD_MAX_MS
 from dynafast.protocol import Op
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -37,6 +38,7 @@ from dynafast._ext.client.messages cimport (
     read_hello,
     read_receipted,
 )
+from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport (
     ARRAY,
     Cursor,
@@ -188,10 +190,11 @@ cdef class Link:
             self.since = self.heard_at = now
             self.put(hello(self.cluster, self.token))
 
-    cpdef bytes output(self, double now, uint64_t time):
+    cpdef bytes output(self, double now, uint64_t time, uint64_t lead=0):
         """Return the next bytes to send. The shell must send all of them, or close the connection.
 
         They are empty if there is nothing to send, or no room for more requests. *time* is the present hybrid time.
+        It may lag by *lead*, so new puts are ranked that much above it.
         """
         cdef Ticket ticket
         cdef Request request
@@ -208,11 +211,14 @@ cdef class Link:
                 request = ticket.request
                 if request.preferred is not None and request.preferred.op in self.ops:
                     request = request.preferred
+                if (lead or self.last_rank >= time) and request.op == PUT and time and not request.first_sent:
+                    request.rank = _next_rank(self, time, lead)
                 request.encode(self.out, ticket.number, max(1, <int>(left_s * 1000)), time)
                 if request.op == PUT and time:
                     time += 1               # so that pipelined writes of one key rank in their order
                 ticket.size = self.out.size - before
                 ticket.handed = True
+                ticket.handed_at = now
                 del self.queue[ticket.number]
                 self.handed[ticket.number] = ticket
                 self.handed_bytes += ticket.size
@@ -280,6 +286,7 @@ cdef class Link:
             if ticket is not None:
                 response = read_receipted(&c, op, fields, ticket.request)
                 if response is not None:
+                    self.shortest_s = min(self.shortest_s, self.heard_at - ticket.handed_at)
                     self.settle(ticket, response)
                     return True
         return False
@@ -314,6 +321,8 @@ cdef class Link:
             raise RefusedError(f"{self.address} belongs to another cluster, {cluster.hex()}", code="wrong-cluster")
         self.cluster = cluster
         self.state = OPEN
+        self.shortest_s = now - self.since
+        self.takes_leads = item[2].get("leads") is True
         self.since = now
         self.predates_items = "formats" not in item[2]
         ops, region = item[2].get("ops"), item[2].get("region")
@@ -360,3 +369,9 @@ cdef object _refusal_of_items(str address):
     return BadRequestError(
         f"{address} runs a release that does not support items: upgrade all nodes, then run dynafast upgrade"
     )
+
+
+cdef uint64_t _next_rank(Link link, uint64_t time, uint64_t lead) except? 0:
+    """Return the rank of a new put. It exceeds that of the put before, even if the lead has shrunk since."""
+    link.last_rank = min(max(time + lead, link.last_rank + 1), time + ms_to_time(STAMP_LEAD_MAX_MS))
+    return link.last_rank

@@ -28,6 +28,7 @@ cdef class Request:
     cdef readonly bint timed
     cdef public bint repeat
     cdef public uint64_t first_sent
+    cdef public uint64_t rank
     cdef public Request preferred
     cdef type result
     cdef object resolver

@@ -17,6 +17,7 @@ class Request:
     timed: bool
     repeat: bool
     first_sent: int
+    rank: int
     preferred: Request | None
     def __init__(
         self,

@@ -58,6 +58,7 @@ cdef class Request:
     Attributes:
         repeat: an earlier copy of this write had an unknown outcome, so the next ones are marked as repeats.
         first_sent: the hybrid time at which this write was first sent; 0 before that.
+        rank: the stamp of this put, if that is not `first_sent`: it has a lead, or a node has named it; else 0.
         preferred: a request with the same response, which is sent instead to a node whose HELLO lists its operation.
     """
 
@@ -90,13 +91,16 @@ cdef class Request:
         for field in self.fields:
             encode_item(out, field, 1)
         if self.options is not None:
-            put_head(out, MAP, len(self.options) + self.repeat + 2 * self.timed)
+            put_head(out, MAP, len(self.options) + self.repeat + (self.rank != 0) + 2 * self.timed)
             for name, value in self.options.items():
                 encode_item(out, name, 2)
                 encode_item(out, value, 2)
             if self.repeat:
                 put_text(out, b"repeat", 6)
                 put_byte(out, CBOR_TRUE)
+            if self.rank:
+                put_text(out, b"rank", 4)
+                put_uint(out, self.rank)
             if self.timed:
                 if self.once():
                     self.first_sent = time = self.first_sent or time

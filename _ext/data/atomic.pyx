@@ -398,6 +398,21 @@ cdef Record with_promise(Record record, uint64_t ballot):
     return _record(ballot, before, 0 if state == NULL else state.time, state)
 
 
+cdef uint64_t _covering_time(Register register) noexcept:
+    """Return a time after which none of the changes was sent that a state remembers.
+
+    GC takes a record away only under an epoch of at least its time, and copies that were sent before the epoch are
+    late. A change that did nothing has left the version as it was, so the version alone does not cover it.
+    """
+    cdef const uint8_t *listed = register.listed
+    cdef uint64_t time = max(register.version, register.forgotten)
+    cdef Py_ssize_t at
+    if injected("time-misses-outcomes"): return register.version
+    for at in range(0, PyBytes_GET_SIZE(register.listed), CHANGE_SIZE):
+        time = max(time, load_be(listed + at + 8, 8) & ~REFUSED)
+    return time
+
+
 cdef Record with_register(Register register, uint64_t ballot, uint64_t now):
     """Return the record of a node that has accepted *register* under *ballot*."""
     cdef Version version
@@ -405,7 +420,7 @@ cdef Record with_register(Register register, uint64_t ballot, uint64_t now):
     memset(&version, 0, sizeof(Version))
     version.actor = ACCEPTED
     version.counter = ballot
-    version.time = max(ballot, register.version)    # a round that takes the record away gets at least this number
+    version.time = max(ballot, _covering_time(register))
     # Without a value, the record is due for collection at once.
     version.expiry = (min(register.version, now) or 1) if register.value is None else register.end
     version.value = <const uint8_t *>PyBytes_AS_STRING(data)

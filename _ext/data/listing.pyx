@@ -14,6 +14,7 @@ cimport cython
 from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.data.atomic cimport Register, is_atomic, is_decided, register_of
 from dynafast._ext.data.record cimport Local, Record, Version, borrow_stored, load_stored
+from dynafast._ext.data.retried cimport shown_time
 from dynafast._ext.keys cimport item_start
 from dynafast._ext.states cimport IS_COLLECTION, KEEPS_VALUE, PageWriter, State, Value
 from dynafast._ext.xxh3 cimport hash_bytes
@@ -229,13 +230,14 @@ cdef int _pack_versions(PageWriter writer, State *state, Record record) except -
     state.count = record.live_count(0)
     writer.add(state)
     if record.dot_count == 1 and state.count:
-        return _pack_version(writer, &record.dots[0])
-    for _, i in sorted([(record.dots[i].time, i) for i in range(record.dot_count) if record.shown(i, 0)]):
-        _pack_version(writer, &record.dots[i])
+        return _pack_version(writer, &record.dots[0], record.dots[0].time)
+    shown = [(shown_time(record, &record.dots[i]), i) for i in range(record.dot_count) if record.shown(i, 0)]
+    for time, i in sorted(shown):
+        _pack_version(writer, &record.dots[i], time)
     return 0
 
 
-cdef int _pack_version(PageWriter writer, const Version *version) except -1:
+cdef int _pack_version(PageWriter writer, const Version *version, uint64_t time) except -1:
     cdef Value value
-    value.time, value.expiry, value.data, value.size = version.time, version.expiry, version.value, version.size
+    value.time, value.expiry, value.data, value.size = time, version.expiry, version.value, version.size
     return writer.add_value(&value)

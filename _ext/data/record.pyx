@@ -22,6 +22,7 @@ cimport cython
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport store_be
+from dynafast._ext.data.retried cimport shown_time
 from dynafast._ext.xxh3 cimport hash_raw
 
 EQUAL = 0
@@ -207,13 +208,16 @@ cdef class Record:
     cdef const Version *latest(self, uint64_t now) noexcept:
         """Return the newest version that is not hidden; NULL if it is a tombstone or has expired by *now*.
 
-        Of versions with the same time, the one with the larger dot is the newest.
+        Of versions with the same `shown_time`, the one with the larger dot is the newest.
         """
         cdef const Version *best = NULL
+        cdef uint64_t time, best_time = 0
         cdef Py_ssize_t i
         for i in range(self.dot_count):
-            if (best == NULL or self.dots[i].time >= best.time) and not self.hidden(i):
+            time = shown_time(self, &self.dots[i])
+            if time >= best_time and not self.hidden(i):
                 best = &self.dots[i]
+                best_time = time
         return best if best != NULL and _is_live(best, now) else NULL
 
     cdef Py_ssize_t live_count(self, uint64_t now) noexcept:
@@ -384,15 +388,11 @@ cdef class Record:
     def shown_at(self, uint64_t now):
         """Return the versions that a client sees at the timestamp *now*, as FOUND lists them.
 
-        These are lists of actor, counter, time, write id and value, and the time at which the value expires, if any.
+        These are lists of actor, counter, `shown_time`, write id and value, and the value's expiry, if any.
         Tombstones and hidden versions are not shown, and of the versions of one write id only the first.
         """
-        cdef tuple versions = self.versions
         cdef Py_ssize_t i
-        return [
-            [*versions[i], self.dots[i].expiry] if self.dots[i].expiry else list(versions[i])
-            for i in range(self.dot_count) if self.shown(i, now)
-        ]
+        return [_shown_row(self, &self.dots[i]) for i in range(self.dot_count) if self.shown(i, now)]
 
 
 cdef inline void _release(Record record) noexcept:
@@ -456,6 +456,14 @@ cdef object _version_tuple(const Version *dot):
     if dot.size >= 0:
         value = PyBytes_FromStringAndSize(<const char *>dot.value, dot.size)
     return (dot.actor, dot.counter, dot.time, PyBytes_FromStringAndSize(<const char *>dot.id, ID_SIZE), value)
+
+
+cdef list _shown_row(Record record, const Version *version):
+    actor, counter, _, write_id, value = _version_tuple(version)
+    cdef list row = [actor, counter, shown_time(record, version), write_id, value]
+    if version.expiry:
+        row.append(version.expiry)
+    return row
 
 
 cdef tuple _marks(const Version *version):

@@ -188,6 +188,9 @@ cdef class Coordinator(RequestTable):
                 conn.fail(id, "future-time", "the put's timestamp is too far in the future", {"time": self.clock.now()})
                 return 0
             write.options.sent = 0          # its retries are refused, so a node may stamp it
+            write.options.rank = 0          # a relay must not pass on the lead of such a time
+        if self.ranks_once and not self.writer.stamps.admits(write):
+            return 0
         return self.begin_put(write)
 
     cdef int begin_put(self, WriteRequest write) except -1:

@@ -30,15 +30,16 @@ from dynafast._ext.data.record cimport (
     with_put,
     write_name,
 )
+from dynafast._ext.data.retried cimport shown_time
 from dynafast._ext.request.table cimport ID_SIZE
 from dynafast._ext.wire.connection cimport FETCH, REPLACE, STORE, Connection
 
 DIRECT_MAX = FRAME_MAX // 2
 
 
-cdef inline uint8_t *_dot_at(uint8_t *to, const Version *version) noexcept:
+cdef inline uint8_t *_dot_at(uint8_t *to, const Version *version, uint64_t time) noexcept:
     """Write actor, counter and time, for which there must be space. Return where they end."""
-    return head_at(head_at(head_at(to, UINT, version.actor), UINT, version.counter), UINT, version.time)
+    return head_at(head_at(head_at(to, UINT, version.actor), UINT, version.counter), UINT, time)
 
 
 cdef int put_live(Buffer out, Record record, uint64_t now, bint newest) except -1:
@@ -54,7 +55,8 @@ cdef int put_live(Buffer out, Record record, uint64_t now, bint newest) except -
         if dot != latest if newest else not record.shown(i, now):
             continue
         reserve(out, 7 * HEAD_MAX + ID_SIZE + dot.size)
-        to = head_at(_dot_at(head_at(out.data + out.size, ARRAY, 6 if dot.expiry else 5), dot), BYTES, ID_SIZE)
+        to = head_at(out.data + out.size, ARRAY, 6 if dot.expiry else 5)
+        to = head_at(_dot_at(to, dot, shown_time(record, dot)), BYTES, ID_SIZE)
         memcpy(to, dot.id, ID_SIZE)
         to = head_at(to + ID_SIZE, BYTES, <uint64_t>dot.size)
         memcpy(to, dot.value, dot.size)
@@ -75,7 +77,8 @@ cdef int put_written(
     cdef const Version *dot = record.find(version.actor, version.counter)   # NULL: a later write has replaced this one
     cdef bint alone = dot != NULL and live == record.shown(dot - record.dots, now)
     reserve(out, 5 * HEAD_MAX)
-    out.size = head_at(_dot_at(head_at(out.data + out.size, ARRAY, 3), version), UINT, <uint64_t>live) - out.data
+    cdef uint8_t *to = _dot_at(head_at(out.data + out.size, ARRAY, 3), version, version.time)
+    out.size = head_at(to, UINT, <uint64_t>live) - out.data
     if give or alone:
         return put_context(out, record, key, seal, now)
     if version.ranked_once and is_overwrite(version):

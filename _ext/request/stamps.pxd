@@ -6,6 +6,7 @@ from dynafast._ext.clock cimport Clock
 from dynafast._ext.data.record cimport Record, Version
 from dynafast._ext.request.rules cimport Attempt, Bound
 from dynafast._ext.request.write cimport WriteRequest
+from dynafast._ext.wire.connection cimport Options
 
 
 cdef enum:
@@ -24,9 +25,11 @@ cdef class Stamps:
     cdef Clock clock
     cdef Refusal[REFUSALS_MAX] refusals     # at ``tag % REFUSALS_MAX``
     cdef bint has_refused
+    cdef bint admits(self, WriteRequest write) except -1
     cdef uint64_t stamp_of(self, WriteRequest write, Record known, Attempt *attempt) except? 0
     cdef int refuse(self, WriteRequest write, const Version *version, Record known, const Attempt *attempt) except -1
     cdef bint is_reserved(self, WriteRequest write, Record known) except -1
 
 
 cdef uint64_t lag_of(Clock clock) noexcept
+cdef uint64_t time_of_retry(const Options *options) noexcept

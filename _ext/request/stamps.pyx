@@ -2,9 +2,14 @@
 
 The stamp is usually the option ``time``, which also starts the TTL. A wrong clock can leave a rank in the far future,
 and the next write must exceed it without expiring later. So a refusal names a ``time`` and a ``rank``.
+
+A client's time lags by its distance from the nodes. So it adds a *lead*, and sends the sum as ``rank``: the stamp is
+then no earlier than the start of the call. Nodes do not set their clocks by it, or they would drive each other ahead.
+
+A write with a ``rank`` is never too old. A node has chosen that rank, or has checked its age on arrival.
 """
 
-from dynafast.limits import STAMP_AGE_MAX_MS
+from dynafast.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
 
 from libc.stdint cimport uint64_t
 
@@ -14,13 +19,16 @@ from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Record, Vers
 from dynafast._ext.probes cimport reached
 from dynafast._ext.request.rules cimport Attempt, would_be_a_sibling
 from dynafast._ext.request.write cimport WriteRequest
+from dynafast._ext.wire.connection cimport CLIENT, Options
 from dynafast._ext.xxh3 cimport hash_bytes, hash_under
 
 cdef enum:
     DRIFT_MS = 100                  # an unverified clock that lags by less is not worth a refusal
+    FRESH_MS = 1000                 # if a stamp is older at its first byte, the time of its client may be behind
     RESERVED_NS = 500_000_000       # how long updates are held back for an overwrite that does not return
 
 cdef uint64_t _AGE_MAX = ms_to_time(STAMP_AGE_MAX_MS)
+cdef uint64_t _LEAD_MAX = ms_to_time(STAMP_LEAD_MAX_MS)
 
 assert STAMP_AGE_MAX_MS <= RETRY_EXPIRING_MS, "An expired value must stay until all new writes rank above it."
 assert STAMP_AGE_MAX_MS <= RETRY_MS, "A tombstone must stay until all new writes rank above it."
@@ -46,11 +54,39 @@ cdef inline bint _is_stale(uint64_t stamp, uint64_t now) noexcept:
     return stamp + _AGE_MAX <= now
 
 
+cdef inline bint _has_lead(const Options *options) noexcept:
+    """Whether the ``rank`` of a write is so close to its ``time`` that its client may have chosen it."""
+    return options.sent < options.rank <= options.sent + _LEAD_MAX
+
+
+cdef uint64_t time_of_retry(const Options *options) noexcept:
+    """Return the time of a retry's version. It is the same on every node, and no earlier than the start of the call."""
+    return options.rank if _has_lead(options) else options.sent
+
+
 cdef class Stamps:
     """Remembers the latest refusals of one node. Forgetting one is safe: that write may only be refused again."""
 
     def __init__(self, Clock clock not None):
         self.clock = clock
+
+    cdef bint admits(self, WriteRequest write) except -1:
+        """Check the age of a first attempt that has just arrived from its client. Return False if it was refused.
+
+        The time of its own transfer does not count. If the stamp was fresh when the bytes began to arrive, then every
+        write with a later stamp is concurrent with this one, and may beat it.
+        """
+        cdef Options *options = &write.options
+        cdef uint64_t stamp = max(options.sent, options.rank), now = self.clock.now()
+        cdef uint64_t fresh_until = stamp + ms_to_time(FRESH_MS)
+        if now <= fresh_until or options.sent == 0 or options.retry or write.conn.role_code != CLIENT:
+            return True
+        if now <= fresh_until + ms_to_time(min(write.conn.receiving_ms, options.timeout_ms)):
+            options.rank = stamp
+        elif _has_lead(options) and _is_stale(stamp, now):
+            write.conn.fail(write.id, "late", "the write is too old: send it again with the given time", {"time": now})
+            return False
+        return True
 
     cdef uint64_t stamp_of(self, WriteRequest write, Record known, Attempt *attempt) except? 0:
         """Return the stamp of a write, and add to *attempt* what follows from earlier refusals."""
@@ -72,9 +108,9 @@ cdef class Stamps:
         if refusal != NULL and refusal.stamp:       # the refusal of a retry has no new stamp
             # Earlier clients send no `rank`. A retry with the old `time` comes from one that has missed the refusal.
             return stamp if attempt.is_retry and write.options.sent < refusal.time else max(stamp, refusal.stamp)
-        if write.options.rank:              # a node has chosen it since the write began, however long ago that is
+        if write.options.rank > write.options.sent + _LEAD_MAX:     # a node has chosen it since the write began
             return stamp
-        if lag > ms_to_time(DRIFT_MS) or _is_stale(stamp, self.clock.now()):
+        if lag > ms_to_time(DRIFT_MS) or (not write.options.rank and _is_stale(stamp, self.clock.now())):
             reached("stamp-lags-system-clock" if lag else "stamp-is-stale")
             attempt.least_stamp = self.clock.now() + lag
         # Earlier clients give a whole pipeline one timestamp. Its later writes must not overtake a refused one.

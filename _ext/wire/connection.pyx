@@ -69,6 +69,10 @@ cdef class Origin:
         self.name = b""
 
 
+cdef class _TimedSplitter(FrameSplitter):
+    cdef int64_t incomplete_ns      # since when each read has ended within a frame; 0: the last one has not
+
+
 cdef class Connection(MemoryAccount):
     """One end of a connection.
 
@@ -101,7 +105,7 @@ cdef class Connection(MemoryAccount):
     def __init__(self, Handler handler not None, node, *, hello=None):
         self.handler = handler
         self.node = node
-        self.splitter = FrameSplitter()
+        self.splitter = _TimedSplitter()
         self.parts = PartJoiner()
         self.out = Buffer()
         if hello is None:
@@ -135,6 +139,12 @@ cdef class Connection(MemoryAccount):
         """How many bytes have arrived of messages that are not handled yet."""
         return self.splitter.rest.size + self.parts.size
 
+    @property
+    def receiving_ms(self):
+        """For how long input has been arriving without a break between two frames."""
+        cdef int64_t since_ns = 0 if self.splitter is None else (<_TimedSplitter>self.splitter).incomplete_ns
+        return (self.handler.now_ns - since_ns) // 1_000_000 if since_ns else 0
+
     def give_up(self):
         """Close a connection that was `unfinished` for too long. If a message has begun, send an error first."""
         if _in_message(self):
@@ -154,6 +164,7 @@ cdef class Connection(MemoryAccount):
     cdef int parse(self, const uint8_t *data, Py_ssize_t size) except -1:
         """Handle input until the connection is `full`, and keep the rest of it."""
         cdef Cursor body
+        cdef _TimedSplitter timed = <_TimedSplitter>self.splitter
         if self.role_code == NEW and _hello_is_too_long(self.splitter.rest, data, size):
             return _lose_framing(self, "too-large", f"a HELLO must have at most {HELLO_MAX} bytes")
         try:
@@ -164,6 +175,7 @@ cdef class Connection(MemoryAccount):
                 if self.waits:
                     self.splitter.at = body.at - LENGTH_SIZE    # the request is parsed again in its turn
             self.splitter.finish()
+            timed.incomplete_ns = (timed.incomplete_ns or self.handler.now_ns) if timed.rest.size else 0
             if self.splitter.rest.size >= LARGE or self.partial_bytes:
                 self.count_input(self.splitter.rest.size)
         except PeerProtocolError as error:

@@ -99,7 +99,7 @@ cdef class RespConnection(Connection):
     cdef list objects               # per slot, as its `Kind` says
     cdef uint16_t[WINDOW] buckets   # per slot the bucket that it has marked
     cdef Py_ssize_t ready_count     # replies that wait for their turn
-    cdef uint16_t[BUCKETS] busy     # number of marks per bucket
+    cdef uint16_t[UNMARKED] busy    # number of marks per bucket, and then those of read marks
     cdef Py_ssize_t marked          # number of all marks
 
     def __init__(self, Handler handler not None, node, uint64_t number):

@@ -104,14 +104,14 @@ cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
     cdef int kind = direct.plain if direct.plain != FREE and not conn.atomic and count == direct.least else ONE_KEY
     cdef list operations = direct.bare, operation
     cdef KeyRequest request
-    cdef bint overtakable
-    if _is_marked(conn, key):
+    cdef Hold hold
+    if _must_wait(conn, key, direct.reads):
         return MUST_WAIT
     slot = _take_slot(conn, kind)
     if kind == PLAIN_GET:                   # these two are a get and a put as they are, and need no `KeyRequest`
-        overtakable = _send_get(conn, slot, key)
+        hold = _send_get(conn, slot, key)
     elif kind == PLAIN_SET:
-        overtakable = _send_put(conn, slot, key, _word(conn, 2), None, 0, overwrite=True, touch=False)
+        hold = _send_put(conn, slot, key, _word(conn, 2), None, 0, overwrite=True, touch=False)
     else:
         if count > 2:
             operation = [direct.operation] * (count - 1)
@@ -120,9 +120,9 @@ cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
             operations = [operation]
         request = _request(key, operations, conn.atomic, direct.reads)
         _keep(conn, slot, request)
-        overtakable = _send(conn, slot, request)
-    if overtakable and conn.kinds[slot] == kind:
-        conn.buckets[slot] = _mark(conn, key)
+        hold = _send(conn, slot, request)
+    if hold != HOLDS_NOTHING and conn.kinds[slot] == kind:      # else it has its reply already
+        conn.buckets[slot] = _mark(conn, key, hold)
     return HANDLED
 
 
@@ -139,7 +139,7 @@ cdef class MultiKeyCommand(Composite):
     cdef list values                # of MSET its arguments, of MGET what it has found
     cdef Py_ssize_t size            # bytes that MGET has found
     cdef Py_ssize_t total           # of `SUM`
-    cdef bytearray marks            # per key whether later commands on it must wait
+    cdef bytearray marks            # per key its `Hold`
     cdef Py_ssize_t next            # the first key whose request is not sent
 
 
@@ -174,17 +174,19 @@ cdef bint _continue_batch(RespConnection conn) except -1:
     cdef Py_ssize_t i
     cdef KeyRequest request
     cdef bytes key
+    cdef Hold hold
     while batch.next < len(batch.keys):
         i = batch.next
         key = batch.keys[i]
-        if not conn._may_send() or _is_marked(conn, key):
+        if not conn._may_send() or _must_wait(conn, key, direct.reads):
             return False
         batch.next += 1
         operations = [[direct.operation, batch.values[i]]] if direct.form == PAIRS else direct.bare
         request = batch.requests[i] = _request(key, operations, batch.atomic, direct.reads)
-        if _send(conn, batch.slot | <uint64_t>i << INDEX_SHIFT, request) and batch.requests[i] is request:
-            batch.marks[i] = True
-            _mark(conn, key)
+        hold = _send(conn, batch.slot | <uint64_t>i << INDEX_SHIFT, request)
+        if hold != HOLDS_NOTHING and batch.requests[i] is request:
+            batch.marks[i] = <uint8_t>hold
+            _mark(conn, key, hold)
     conn.batch = None
     return True
 
@@ -204,8 +206,8 @@ cdef int _on_batch_reply(RespConnection conn, uint64_t id, object reply) except 
         batch.error = batch.error or f"{reply}\r\n".encode()        # for MGET a collection is no value
         batch.failed += 1
     batch.requests[i] = None
-    if batch.marks[i]:
-        _unmark(conn, _bucket(batch.keys[i]))
+    cdef uint8_t hold = batch.marks[i]
+    _unmark(conn, _mark_of(batch.keys[i], <Hold>hold))
     batch.left -= 1
     return 0 if batch.left else _finish_batch(conn, batch)
 

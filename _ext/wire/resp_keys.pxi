@@ -52,32 +52,37 @@ cdef inline KeyRequest _request(bytes key, list operations, bint atomic, bint re
     return request
 
 
-cdef bint _send(RespConnection conn, uint64_t id, KeyRequest request) except -1:
-    """Begin a request, which ends in `_respond` or `_fail`. Return whether later ones on the key must wait for it."""
+cdef Hold _send(RespConnection conn, uint64_t id, KeyRequest request) except RAISED:
+    """Begin a request, which ends in `_respond` or `_fail`. Return which later ones must wait for it."""
     cdef Value value
     cdef bint blind
     if request.atomic:
         _send_change(conn, id, request)
-        return True
+        return HOLDS_ALL
     if request.reads:
         return _send_get(conn, id, request.key)
     operation = request.operations[0]
     try:
         blind = is_blind(operation)
     except RequestError as error:
-        return _respond(conn, id, [error.reply], 0)
+        return _respond_at_once(conn, id, [error.reply])
     request.overwrite = blind or operation[0] == b"DEL"
     if blind:
         value = _run_operations(conn, request, None, 0)
         if value.data is not None:
             return _send_value(conn, id, request, value, None)
         if not value.written:
-            return _respond(conn, id, request.replies, 0)
+            return _respond_at_once(conn, id, request.replies)
         request.operations = None           # the expiry is in the past: delete whatever is there
     elif operation[0] == b"SET":
-        return _respond(conn, id, [f"-ERR SET with NX, XX, GET or KEEPTTL needs atomic keys: {ALTERNATIVE}"], 0)
+        return _respond_at_once(conn, id, [f"-ERR SET with NX, XX, GET or KEEPTTL needs atomic keys: {ALTERNATIVE}"])
     _send_get(conn, id, request.key)
-    return True
+    return HOLDS_ALL
+
+
+cdef Hold _respond_at_once(RespConnection conn, uint64_t id, list replies) except RAISED:
+    _respond(conn, id, replies, 0)
+    return HOLDS_NOTHING
 
 
 cdef int _send_change(RespConnection conn, uint64_t id, KeyRequest request) except -1:
@@ -110,16 +115,17 @@ cdef inline void _default_options(RespConnection conn, Options *options) noexcep
     options.time = conn.time
 
 
-cdef inline bint _send_get(RespConnection conn, uint64_t id, bytes key) except -1:
+cdef inline Hold _send_get(RespConnection conn, uint64_t id, bytes key) except RAISED:
+    """Even a get that has begun may later ask a spare replica or a fallback, or start again for lack of memory."""
     cdef Options options
     _default_options(conn, &options)
     conn.begin_request()
-    return conn.handler.get(conn, id, key, &options)
+    return HOLDS_ALL if conn.handler.get(conn, id, key, &options) else HOLDS_WRITES
 
 
-cdef inline bint _send_put(
+cdef inline Hold _send_put(
     RespConnection conn, uint64_t id, bytes key, bytes data, bytes context, uint64_t ttl_ms, bint overwrite, bint touch
-) except -1:
+) except RAISED:
     """Without *overwrite*, the command is one that changes only the TTL, or deletes by a TTL in the past."""
     cdef Options options
     cdef uint8_t[16] write_id
@@ -127,10 +133,10 @@ cdef inline bint _send_put(
     options.overwrite, options.only, options.touch, options.ttl_ms = overwrite, not overwrite, touch, ttl_ms
     _new_write_id(conn, write_id)
     conn.begin_request()
-    return conn.handler.put(conn, id, key, data, context, write_id, &options)
+    return HOLDS_ALL if conn.handler.put(conn, id, key, data, context, write_id, &options) else HOLDS_NOTHING
 
 
-cdef bint _send_value(RespConnection conn, uint64_t id, KeyRequest request, Value value, bytes context) except -1:
+cdef Hold _send_value(RespConnection conn, uint64_t id, KeyRequest request, Value value, bytes context) except RAISED:
     cdef int64_t ttl_ms = min(max(1, value.end - value.now), _TTL_MAX_MS) if value.end else 0
     cdef bint touch = request.can_touch and not request.overwrite and value.data is not None
     request.writing = True

@@ -4,14 +4,22 @@
 # output; one that is ready earlier waits in its slot.
 #
 # A command also waits for earlier ones on the same key that could otherwise take effect after it. Those have marked the
-# key's bucket.
+# key's bucket. A get marks it too, for as long as it may ask a further replica, which could have stored a later write
+# by then. Only writes wait for such a *read mark*.
 
 cdef enum:
     WINDOW = 512                    # commands, or requests of one command, in flight; a power of two
     SLOT_MASK = WINDOW - 1
     INDEX_SHIFT = 16                # the id of a request is: slot | number within its command << INDEX_SHIFT
     BUCKETS = 1024                  # a power of two
-    UNMARKED = BUCKETS
+    READ_MARKS = BUCKETS            # the read mark of a bucket is its number plus this
+    UNMARKED = 2 * BUCKETS
+
+cdef enum Hold:                     # which later commands on its key must wait for a request
+    RAISED = -1
+    HOLDS_NOTHING
+    HOLDS_WRITES
+    HOLDS_ALL
 
 cdef enum Kind:                     # of a slot, and what `RespConnection.objects` has for it
     FREE
@@ -33,13 +41,26 @@ cdef inline uint16_t _bucket(bytes key) noexcept:
     return (hash ^ (hash >> 16) ^ (hash >> 32)) & (BUCKETS - 1)
 
 
-cdef inline bint _is_marked(RespConnection conn, bytes key) noexcept:
-    return conn.marked and conn.busy[_bucket(key)]
+cdef inline bint _must_wait(RespConnection conn, bytes key, bint reads) noexcept:
+    """Whether an earlier command holds *key* against this one, which only *reads* or may write."""
+    cdef uint16_t bucket
+    if not conn.marked:
+        return False
+    bucket = _bucket(key)
+    if injected("write-overtakes-get"): reads = True
+    return conn.busy[bucket] or (not reads and conn.busy[bucket + READ_MARKS])
 
 
-cdef inline uint16_t _mark(RespConnection conn, bytes key) noexcept:
-    """Make later commands on *key* wait. Return its bucket."""
-    cdef uint16_t bucket = _bucket(key)
+cdef inline uint16_t _mark_of(bytes key, Hold hold) noexcept:
+    """Return the place in `RespConnection.busy` that counts such holds on a key."""
+    if hold == HOLDS_NOTHING:
+        return UNMARKED
+    return _bucket(key) + (READ_MARKS if hold == HOLDS_WRITES else 0)
+
+
+cdef inline uint16_t _mark(RespConnection conn, bytes key, Hold hold) noexcept:
+    """Make later commands on *key* wait. Return what `_unmark` takes."""
+    cdef uint16_t bucket = _mark_of(key, hold)
     conn.busy[bucket] += 1
     conn.marked += 1
     return bucket

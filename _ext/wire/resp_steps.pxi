@@ -35,13 +35,13 @@ cdef int _begin_procedure(RespConnection conn) except -1:
     if procedure.apart and conn.head != conn.tail:
         return MUST_WAIT
     for key in procedure.keys:
-        if _is_marked(conn, key):
+        if _must_wait(conn, key, reads=False):
             return MUST_WAIT
     conn.delayed = None
     procedure.slot = _take_slot(conn, STEPS)
     _keep(conn, procedure.slot, procedure)
     for key in procedure.keys:
-        _mark(conn, key)
+        _mark(conn, key, HOLDS_ALL)
     conn.barred = procedure.apart
     _advance(conn, procedure)
     return HANDLED

@@ -3,6 +3,7 @@
 import pytest
 
 from dynafast._ext.clock import from_ms
+from dynafast._ext.codec import frame
 from dynafast._ext.data.record import Record, name_of
 from dynafast.limits import STAMP_AGE_MAX_MS
 from dynafast.protocol import Op
@@ -87,6 +88,34 @@ def test_a_write_that_is_always_slow_to_arrive_is_refused_only_once(cluster, tak
     details = overwrite(cluster, b"new", time=now(cluster) - from_ms(8000))[4]
     cluster.step(8 * 10**9)
     assert overwrite(cluster, b"new", **{name: details[name] for name in taken})[0] == Op.WRITTEN
+
+
+@pytest.mark.parametrize("lead_ms", [0, 80], ids=["near", "distant"])
+@pytest.mark.parametrize(("age_ms", "is_late"), [(0, False), (900, False), (2000, True)])
+def test_the_transfer_of_a_fresh_write_is_not_its_age(cluster, lead_ms, age_ms, is_late):
+    time, client = now(cluster) - from_ms(age_ms), cluster.client(0)
+    options = {"time": time, "timeout": 12_000} | ({"rank": time + from_ms(lead_ms)} if lead_ms else {})
+    data = frame([Op.PUT, 1, b"k", b"value", None, bytes(16), options])
+    client.send_raw(data[:10])
+    cluster.step(7 * 10**9)
+    client.send_raw(data[10:])
+    cluster.step()
+    [response] = client.answers()
+    assert (response[2] == "late") == is_late
+    assert len(versions(cluster)) == (not is_late)
+
+
+def test_a_lead_does_not_excuse_an_old_stamp(cluster):
+    time = now(cluster) - from_ms(30_000)
+    refusal = overwrite(cluster, b"new", time=time, rank=time + from_ms(80))
+    assert refusal[2] == "late"
+    assert overwrite(cluster, b"new", time=refusal[4]["time"])[0] == Op.WRITTEN
+
+
+def test_a_lead_moves_no_clock(cluster):
+    time = now(cluster)
+    assert overwrite(cluster, b"new", time=time, rank=time + from_ms(400))[0] == Op.WRITTEN
+    assert now(cluster) < time + from_ms(100)
 
 
 def test_a_retry_keeps_an_old_stamp(cluster):

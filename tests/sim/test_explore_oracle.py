@@ -6,7 +6,7 @@ import pytest
 
 from dynafast._ext.data.record import Record, name_of
 from dynafast.sim.checks.atomic import Operation
-from dynafast.sim.explore.history import DAY_S, History, Read, TrialWrite
+from dynafast.sim.explore.history import DAY_S, History, LastRead, Read, TrialWrite
 from dynafast.sim.explore.laws import broken_law
 from dynafast.sim.explore.oracle import in_format_4, judge
 from dynafast.sim.machines.world import SECOND
@@ -40,10 +40,46 @@ class Script:
         self.history.reads.pop()
         return finding and finding.name
 
+    def last_verdict(self, value, **fields):
+        """Do as `verdict` for a reader with ``lww``."""
+        self.history.last_reads[:] = [LastRead(Read("get", next(self.ticks), next(self.ticks), {}, **fields), value)]
+        finding = judge(self.history)
+        return finding and finding.name
+
 
 @pytest.fixture
 def script():
     return Script()
+
+
+@pytest.mark.parametrize(("clock_error_ns", "verdict"), [(0, "not-last"), (100, None)])
+def test_the_later_sibling_comes_last_unless_the_clocks_cannot_tell(clock_error_ns, verdict):
+    script = Script(clock_error_ns)
+    a, b = script.write(value=b"a"), script.write(value=b"b")
+    assert script.verdict(a, b) is None
+    assert script.verdict(b, a) == verdict
+    assert script.last_verdict(b"b") is None
+    assert script.last_verdict(b"a") == verdict
+
+
+def test_lww_shows_nothing_only_after_a_delete(script):
+    assert script.last_verdict(None) is None
+    script.write(value=b"a")
+    assert script.last_verdict(None) == "lost"
+    assert script.last_verdict(b"b") == "phantom"
+    script.write(delete=True, overwrite=True)
+    assert script.last_verdict(None) is None
+    assert script.last_verdict(b"a") == "not-last"
+
+
+def test_a_pipeline_has_an_order_although_its_commands_are_in_flight_together(script):
+    a = script.send(value=b"a", overwrite=True)
+    b = script.send(value=b"b", overwrite=True, follows=(a,))
+    script.ack(a)
+    assert script.last_verdict(b"a", follows=(a,), precedes=(b,)) is None
+    assert script.last_verdict(b"b", follows=(a,), precedes=(b,)) == "overtaken"
+    script.ack(b)
+    assert script.last_verdict(b"a") == "not-last"
 
 
 def test_puts_survive_as_siblings(script):

@@ -13,7 +13,7 @@ from dynafast.protocol import Op
 from dynafast.sim.explore.adversary import Adversary
 from dynafast.sim.explore.clients import as_earlier_client
 from dynafast.sim.explore.schedule import Schedule
-from dynafast.sim.explore.search import batches, explore
+from dynafast.sim.explore.search import batches, explore, has_failure
 from dynafast.sim.explore.shrink import shrink
 from dynafast.sim.explore.trial import Rig, Trial, replay
 from dynafast.sim.parallel import in_parallel
@@ -94,6 +94,20 @@ def test_a_forgotten_rank_is_found(bug):
     assert replay(found.examples["lost"].schedule) == []
 
 
+@pytest.mark.parametrize(
+    ("bug", "faults", "finding"),
+    [
+        ("write-overtakes-get", ["pipeline", "timers"], "overtaken"),
+        ("copies-keep-their-times", ["freeze", "lww"], "not-last"),
+        ("stamp-without-lead", ["distant", "hedge"], "lost"),
+    ],
+)
+def test_a_fault_of_a_late_message_is_found(bug, faults, finding):
+    tallies = (explore(range(first, first + 25), faults, [bug]) for first in range(0, 2000, 25))
+    found = next(tally for tally in tallies if tally.findings[finding])
+    assert not has_failure(replay(found.examples[finding].schedule))
+
+
 def test_a_no_that_a_stalled_copy_overturns_is_found():
     tallies = (explore(seeds, ["stall"], ["forget-refusal-after-own-copy"]) for seeds in batches(1, 20_000, None))
     assert any(tally.findings["not-linearizable"] for tally in tallies)
@@ -109,7 +123,11 @@ def test_the_result_does_not_depend_on_the_number_of_jobs(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "text", ["", "A:put", "key,skew=1", "key,item=0", "key A:put,r=x", "key,atomic A:put", "key reset:11", "key 0>7"]
+    "text",
+    [
+        *("", "A:put", "key,skew=1", "key,item=0", "key A:put,r=x", "key,atomic A:put", "key reset:11", "key 0>7"),
+        "key A:redis-get,then=put",
+    ],
 )
 def test_a_malformed_schedule_is_refused(text):
     with pytest.raises(ConfigError, match="invalid schedule at"):

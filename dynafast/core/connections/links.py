@@ -212,6 +212,7 @@ class Links:
             **({"opens_regions": True} if facts.regions and fields["role"] == "peer" else {}),
             **self._format_switch.told(),
             "ops": [op.value for op in Op],
+            **({"leads": True} if fields["role"] == "client" and self._runner.requests.ranks_once else {}),
             **self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }
 

@@ -1,5 +1,6 @@
 """Bugs in the rules by which a write is ranked once, and in the handover of a key's home."""
 
+from dynafast._ext.client import exchange
 from dynafast._ext.data.record import Record
 from dynafast.client.calls import apply as apply_calls
 from dynafast.core.copies import apply
@@ -30,7 +31,7 @@ BUGS = {
     "marker-keeps-value": Bug("future-rank-outlasts-its-value", ("story: keeps only the rank",)),
     "marker-hides-touch": Bug("future-rank-touched-beyond-a-partition", ("story: the touch brings",)),
     "stale-stamp-accepted": Bug("stamp-below-a-rank-that-the-home-missed", DROPPED),
-    "stale-retry-succeeds": Bug("retry-below-a-forgotten-rank", DROPPED),
+    "stale-retry-succeeds": Bug("retry-below-a-forgotten-rank", DROPPED, instead(exchange, "STAMP_AGE_MAX_MS", 10**9)),
     "stale-state-succeeds": Bug(
         "restore-below-a-forgotten-rank", DROPPED, instead(apply_calls, "STAMP_AGE_MAX_MS", 10**9)
     ),

@@ -3,6 +3,7 @@
 from contextlib import suppress
 from operator import itemgetter
 
+from dynafast._ext.client.messages import Request
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import Replica
 from dynafast._ext.request.view import Peer
@@ -73,9 +74,11 @@ def _counter(record: Record, actor: int) -> int:
     return next((counter for who, counter, _ in record.context if who == actor), 0)
 
 
-def with_new_id(fields: tuple[object, ...]) -> tuple[object, ...]:
-    """Return the fields of a request, with another write id if it is a PUT."""
-    match fields:
+def as_new_write(request: Request) -> tuple[object, ...]:
+    """Let a request forget that it was sent. Return its fields, with another write id if it is a PUT."""
+    request.repeat = False
+    request.first_sent = request.rank = 0
+    match request.fields:
         case key, value, context, bytes(write_id):
             return key, value, context, write_id[::-1]
-    return fields
+    return request.fields

@@ -16,6 +16,7 @@ from functools import partial
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of, open_context
+from dynafast.limits import STAMP_LEAD_MAX_MS
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.losses import Context, Losses, context_of
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen
@@ -232,6 +233,8 @@ class KeyHistory:
         """
         self.reached[host] = joined(self.reached.get(host, {}), context_of(record))
         overwrites = self._overwrites_at.get(host, 0) if keeps_ranks else 0
+        if time < record.top_stamp() <= time + from_ms(STAMP_LEAD_MAX_MS):  # a client has overestimated its distance
+            time = record.top_stamp()
         for (actor, counter, _, id, _), end in zip(record.versions, record.expiries, strict=True):
             if (write := self.by_id.get(id)) is None:
                 continue

@@ -16,12 +16,24 @@ from dynafast._ext.codec import FrameReader
 from dynafast.errors import ConfigError
 from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import Op
-from dynafast.sim.explore.schedule import BLIND_KINDS, READING_KINDS, REPLICAS, Begin, Setup, Step, kinds_for
+from dynafast.sim.explore.schedule import (
+    BLIND_KINDS,
+    READING_KINDS,
+    REDIS_COMMANDS,
+    REPLICAS,
+    Begin,
+    Setup,
+    Step,
+    kinds_for,
+)
 from dynafast.sim.explore.trial import Trial
 
 # The share of schedules that draw each fault. One with GC costs as much as fifty others.
 FAULTS = {"skew": 0.45, "drop": 0.4, "suspect": 0.4, "reset": 0.08, "fallback": 0.15, "gc": 0.004, "ahead": 0.004}
-FAULTS |= {"stall": 0.25, "format4": 0.06, "hedge": 0.25}
+FAULTS |= {"stall": 0.25, "format4": 0.06, "hedge": 0.25, "freeze": 0.2}
+FAULTS |= {"timers": 0.25, "distant": 0.2, "pipeline": 0.15, "lww": 0.3, "idle": 0.03}
+# GC is costly, and what it forgets matters only to a request that is late. So a schedule with GC draws these again.
+WITH_GC = {"freeze": 0.6, "idle": 0.6}
 RELAYED = (Op.PUT, Op.CHANGE)
 CALL_COUNTS = (3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6, 8)
 PACES = (1, 30, 1000)
@@ -31,6 +43,11 @@ STEPS_PER_CALL = 9  # about
 TTL_MS = 300
 PAIRS = {nodes: list(permutations(range(nodes), 2)) for nodes in range(REPLICAS, SEATS_MAX_COUNT + 1)}
 PAUSES_MAX = 8  # short waits while messages are in flight; many would make calls time out
+TIMERS_MS = 20  # after which a node stops waiting for its fastest peer alone
+IDLE_S = 12  # of a pause between calls
+REST_S = 15  # after which garbage is due in a schedule with that pause; for a server it is a minute
+AWAY_MS = (10, 40, 300)
+RESCUES_MAX = 3  # how often the calls of a schedule leave a frozen node before each further call
 
 _T = TypeVar("_T")
 
@@ -52,12 +69,14 @@ class Adversary:
         self._rng = Random(f"explore/{seed}")  # noqa: S311 - must be repeatable, not secret
         random = self._random = self._rng.random
         self.faults = [name for name, share in FAULTS.items() if random() < share] if faults is None else faults
+        if faults is None and "gc" in self.faults:
+            self.faults = [*self.faults, *(name for name, share in WITH_GC.items() if random() < share)]
         if regions:
             self.faults = [name for name in self.faults if name not in ("fallback", "format4")]
         if "format4" in self.faults:  # the guarantees of that format are too weak for retries and touches
             self.faults = [name for name in self.faults if name in ("format4", "skew")]
         skew_ms = self._pick((4, 40, 200)) if "skew" in self.faults else 0
-        atomic = random() < (0.25 if "stall" in self.faults else 0.08)
+        atomic = random() < (0.4 if "gc" in self.faults else 0.25 if "stall" in self.faults else 0.08)
         self.setup = Setup(
             ids=seed,
             fallback="fallback" in self.faults,
@@ -69,14 +88,20 @@ class Adversary:
             busy=atomic and random() < (0.9 if "stall" in self.faults else 0.3),
             leader=self._pick((0, 1, 1, 2)) if atomic else 0,
             twins=not atomic and random() < 0.15,
+            lww=not atomic and "lww" in self.faults,
             skew=tuple(self._rng.choices((0, 0, skew_ms // 2, skew_ms), k=max(REPLICAS + 1, REPLICAS * regions))),
             step_us=self._pick((10, 200, 1000)),
             timeout_s=20 if "gc" in self.faults else 2,
+            rest_s=REST_S if "idle" in self.faults else 0,
         )
         kinds = [kind for kind in kinds_for(self.setup) if kind != "touch" or not self.setup.format4]
         self._kinds = self._rng.choices(kinds, k=4)
         if not atomic and random() < 0.6:
             self._kinds.append("overwrite")
+        if self.setup.lww:
+            self._kinds += ["put", "get"]
+        self._pipeline_share = 0.5 if "pipeline" in self.faults and not atomic and not self.setup.item else 0.0
+        self._distant_share = 0.5 if "distant" in self.faults else 0.0
         if self.setup.busy and random() < 0.5:  # they race for one value, and all but one find nothing to do
             self._kinds = ["atomic-delete"]
         if "gc" in self.faults:
@@ -98,6 +123,13 @@ class Adversary:
         self._stalled: str | None = None  # the wire that stands still
         self._stalls_first_attempts = not atomic or random() < 0.3
         self._overtaking = list(ascii_uppercase[len(self._clients) :][: self._pick((0, 1, 2, 2))])
+        self._timers_left = self._pick((1, 2, 4)) if "timers" in self.faults else 0
+        self._sleeper = self._clients[-1] if "idle" in self.faults else None  # who begins only after a long pause
+        self._freezer = None  # whose node is to freeze
+        if "freeze" in self.faults:
+            self._freezer = self._sleeper or self._pick(self._clients)
+        self._frozen: str | None = None  # the node at which nothing arrives
+        self._rescues_left = RESCUES_MAX
 
     def _pick(self, choices: Sequence[_T]) -> _T:
         return choices[int(self._random() * len(choices))]
@@ -110,9 +142,20 @@ class Adversary:
             if number in events:
                 yield from events[number]
             yield from self._stall(trial)
+            self._freeze(trial)
             moves = self._moves(trial)
+            if not moves and self._frozen:
+                yield from self._continue_freeze(trial)
+                continue
             if not moves and self._stalled:
                 yield from self._continue_stall()
+                continue
+            if not moves and self._sleeper and not trial.is_waiting:
+                self._sleeper = None
+                yield f"wait:{IDLE_S * 1000}"
+                continue
+            if not moves and self._freezer and not trial.is_waiting:
+                self._freezer = None  # its call has written nothing, and GC need not wait for that any longer
                 continue
             if not moves:
                 if not trial.is_waiting:
@@ -148,10 +191,36 @@ class Adversary:
     def _continue_stall(self) -> Iterator[Step]:
         """Begin a further call, which overtakes the relayed write. After the last one, let that write arrive."""
         if self._overtaking:
-            self._clients.append(self._overtaking.pop())
-            yield self._draw_call(kinds_for(self.setup), is_written=True)
+            yield self._overtake(kinds_for(self.setup))
         else:
             self._stalled = None
+
+    def _overtake(self, kinds: Sequence[str]) -> Begin:
+        self._clients.insert(0, self._overtaking.pop())
+        return self._draw_call(kinds, is_written=True)
+
+    def _freeze(self, trial: Trial) -> None:
+        """Freeze a node just before it gets a write of the chosen client."""
+        call = trial.calls.get(self._freezer or "")
+        for name in trial.cluster.busy if call is not None and call.is_writing else ():
+            if name.startswith(f"{self._freezer}>"):
+                self._freezer, self._frozen = None, name[2]
+
+    def _continue_freeze(self, trial: Trial) -> Iterator[Step]:
+        """Take the next step once all else waits for the frozen node. The last one lets that node continue."""
+        if trial.is_waiting and self._rescues_left:
+            self._rescues_left -= 1
+            yield from (f"skip:{node}{self._frozen}" for node in range(self.setup.nodes) if str(node) != self._frozen)
+            yield from (f"hedge:{client}" for client in trial.calls)
+            yield f"wait:{TIMERS_MS}"
+        elif self._wants_gc and trial.has_garbage():
+            self._wants_gc = False
+            yield "gc"
+        elif self._overtaking:
+            self._rescues_left = RESCUES_MAX
+            yield self._overtake(self._pick((self._kinds, kinds_for(self.setup))))
+        else:
+            self._frozen = None
 
     def _draw_pace(self, move: str) -> int:
         is_of_client = move[:3].isupper() and "." not in move
@@ -159,8 +228,9 @@ class Adversary:
 
     def _moves(self, trial: Trial) -> list[str]:
         """Return what can happen next."""
-        moves = [name for name in trial.cluster.busy if name != self._stalled]
-        if self._clients and not (self._lags and self._wants_sweep and self._clients[0] != "A"):
+        moves = [name for name in trial.cluster.busy if name != self._stalled and name[2] != self._frozen]
+        awaits_sweep = self._lags and self._wants_sweep and self._clients[:1] != ["A"]
+        if self._clients and not awaits_sweep and self._clients[0] != self._sleeper:
             moves.append("begin")
         for step in self._mishaps:
             call = trial.calls.get(step[-1])
@@ -170,7 +240,9 @@ class Adversary:
             moves.append("flood")
         if self._pauses_left and trial.cluster.pausing:
             moves.append("wait:10")
-        if self._wants_gc and trial.has_garbage():
+        if self._timers_left and moves and trial.is_waiting:
+            moves.append("timers")
+        if self._wants_gc and not (self._sleeper or self._freezer or self._frozen) and trial.has_garbage():
             moves.append("gc")
         if self._wants_sweep and trial.history.outcomes:
             moves.append("sweep")
@@ -184,6 +256,9 @@ class Adversary:
         if verb == "sweep":
             self._wants_sweep = False
             return "sweep:{}{}".format(*self._pick(PAIRS[REPLICAS]))
+        if verb == "timers":
+            self._timers_left -= 1
+            return f"wait:{TIMERS_MS}"
         if verb == "flood":
             self._wants_flood = False
             return f"flood:{self._pick(range(REPLICAS))}"
@@ -199,12 +274,16 @@ class Adversary:
         random, client, kind = self._random, self._clients.pop(0), self._pick(kinds)
         if self._wants_sweep and client == "A":
             return Begin(client, "overwrite", ttl_ms=TTL_MS, ahead=not self._lags)
+        if random() < self._pipeline_share:
+            first, *then = self._rng.choices(REDIS_COMMANDS, (3, 3, 1), k=self._pick((2, 2, 3, 4)))
+            return Begin(client, f"redis-{first}", via=self._draw_via(), then=tuple(then))
         if kind in READING_KINDS and not is_written:
             kind = self._pick([one for one in kinds if one in BLIND_KINDS] or ("put", "overwrite"))
         if "drop" in self.faults or "gc" in self.faults:
             self._mishaps += [f"drop:{client}"] * self._pick((0, 0, 0, 1, 1, 2))
         if "hedge" in self.faults:
             self._mishaps += [f"hedge:{client}"] * self._pick((0, 1, 1, 2))
+        is_earlier = random() < self._earlier_share
         return Begin(
             client,
             kind,
@@ -212,8 +291,9 @@ class Adversary:
             clock=self._pick(range(self.setup.nodes)),
             r=self._pick((1, 2, 2)),
             ttl_ms=TTL_MS if random() < self._expiring_share else 0,
-            earlier=random() < self._earlier_share,
+            earlier=is_earlier,
             behind=self._lags and random() < 0.7,
+            away_ms=self._pick(AWAY_MS) if not is_earlier and random() < self._distant_share else 0,
         )
 
     def _draw_via(self) -> tuple[int, ...]:

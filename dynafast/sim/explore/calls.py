@@ -9,16 +9,17 @@ from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import to_ms
 from dynafast.client import atomic_calls
 from dynafast.client.calls import Call
-from dynafast.client.results import GetResult, PutResult
+from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import DynafastError, PeerProtocolError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.explore.clients import TrialClient
 from dynafast.sim.explore.cluster import Cluster
-from dynafast.sim.explore.history import DAY_S, History, Read, Shown, TrialWrite
-from dynafast.sim.explore.schedule import Begin, Setup
+from dynafast.sim.explore.history import DAY_S, History, LastRead, Read, Shown, TrialWrite
+from dynafast.sim.explore.schedule import LAST_READER, Begin, Setup
 from dynafast.sim.machines.world import EPOCH_MS, MS
 from dynafast.sim.workloads.programs import waits
+from dynafast.sim.workloads.redis import REPLY, encoded
 
 QUORUM = 2
 
@@ -46,6 +47,7 @@ class LibraryCall:
     def __init__(self, scene: Scene, begin: Begin, client: TrialClient) -> None:
         self.scene, self.begin, self.client = scene, begin, client
         self.is_writing = False
+        self.has_lww = scene.setup.lww and begin.kind == "get" and begin.client != LAST_READER
         self.region = scene.setup.region_of(begin.via)
         self.number = ord(begin.client) - ord("A") + 1
 
@@ -54,12 +56,11 @@ class LibraryCall:
         self.client.start(self.begin, self.scene.setup.ids, self._script(), self.sent)
 
     def hedge(self) -> None:
-        """Let the client hedge the request in flight, if it changes the key."""
-        if self.is_writing:
-            self.client.hedge()
+        """Let the client hedge the request in flight."""
+        self.client.hedge()
 
     def _script(self) -> Steps:
-        call = Call(self.client.core, self.client, min)
+        call = Call(self.client.core, self.client, lww if self.has_lww else min)
         call._limit(self.scene.setup.timeout_s)
         try:
             yield from waits(self.steps(call))
@@ -118,7 +119,8 @@ class OrdinaryCall(LibraryCall):
         """See `LibraryCall`."""
         self._note_response()
         self._tickets = (*(one for one in self._tickets if one.owner is not None), ticket)
-        self._sent_ns = self.scene.cluster.now_ns
+        if len(self._tickets) == 1:  # else it is a hedge, and the first copy may still give the result
+            self._sent_ns = self.scene.cluster.now_ns
         self.is_writing = request.op == Op.PUT
         write = (self.scene.writes.get(request.fields[3]) or self._new_write(request)) if self.is_writing else None
         if self._write is not None and self._write is not write:
@@ -147,6 +149,8 @@ class OrdinaryCall(LibraryCall):
             ttl_ns=options.get("ttl", 0) * MS,
             touch="touch" in options,
             region=self.region,
+            value=value if isinstance(value, bytes) else None,
+            lag_ns=self.begin.away_ms * MS,
         )
         self.scene.history.writes.append(write)
         return write
@@ -167,7 +171,11 @@ class OrdinaryCall(LibraryCall):
             read = Read(
                 f"the get of {self.begin.client}", self._sent_ns, now_ns, self._shown, strict, region=self.region
             )
-            self.scene.history.reads.append(read)
+            if self.has_lww:
+                read.shown = {}
+                self.scene.history.last_reads.append(LastRead(read, response.value))
+            else:
+                self.scene.history.reads.append(read)
 
 
 class AtomicCall(LibraryCall):
@@ -218,24 +226,58 @@ class AtomicCall(LibraryCall):
 
 
 class RedisCall:
-    """A SET or DEL at the Redis port. It has no timestamp and no write id, and its reply has no receipt."""
+    """A command or a pipeline at the Redis port. It has no timestamp or write id, and a reply has no receipt."""
 
     def __init__(self, scene: Scene, begin: Begin) -> None:
-        self._scene, self._kind = scene, begin.kind
-        cluster, value = scene.cluster, begin.client.encode()
-        self.write = TrialWrite(begin.client, cluster.now_ns, overwrite=True, delete=begin.kind == "redis-del")
-        self.write.region = scene.setup.region_of(begin.via)
-        scene.writes[value] = self.write
-        scene.history.writes.append(self.write)
-        words = [b"DEL", scene.key] if self.write.delete else [b"SET", scene.key, value]
-        command = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
-        node = begin.via[0] % len(cluster.machines) if begin.via else 0
-        cluster.connect(begin.client, node, self._receive, redis=True).requests.send(command)
+        self._scene, self._begin = scene, begin
+        self._began_ns = scene.cluster.now_ns
+        self._verbs = [begin.kind.removeprefix("redis-"), *begin.then]
+        self._writes: dict[int, TrialWrite] = {}  # by their place in the pipeline
+        self._replies: list[bytes] = []
+        pipeline = b"".join(encoded(self._command(place)) for place in range(len(self._verbs)))
+        node = begin.via[0] % len(scene.cluster.machines) if begin.via else 0
+        scene.cluster.connect(begin.client, node, self._receive, redis=True).requests.send(pipeline)
 
-    def _receive(self, reply: bytes) -> None:
-        cluster = self._scene.cluster
-        self.write.retried = cluster.is_disturbed  # a node that has lost a peer may have retried for the client
-        if reply in (b"+OK\r\n", b":1\r\n"):  # a DEL that counts 0 may or may not have written
-            self.write.acked = cluster.now_ns
-            self.write.strict = not (self._scene.setup.fallback and cluster.is_disturbed)
-        self._scene.history.outcomes.append((self._kind, "uncertain" if reply.startswith(b"-") else "ok"))
+    def _name(self, place: int) -> str:
+        return self._begin.client + (str(place + 1) if place else "")
+
+    def _command(self, place: int) -> list[bytes]:
+        """Return the words of a command, and enter it into the history if it writes."""
+        scene, verb = self._scene, self._verbs[place]
+        words = [verb.upper().encode(), scene.key]
+        if verb != "get":
+            write = TrialWrite(self._name(place), self._began_ns, overwrite=True, delete=verb == "del")
+            write.region = scene.setup.region_of(self._begin.via)
+            write.follows = tuple(self._writes.values())
+            self._writes[place] = write
+            scene.history.writes.append(write)
+            if verb == "set":
+                write.value = write.name.encode()
+                scene.writes[write.value] = write
+                words.append(write.value)
+        return words
+
+    def _receive(self, data: bytes) -> None:
+        for reply in REPLY.findall(data):
+            self._note(len(self._replies), reply)
+            self._replies.append(reply)
+        if len(self._replies) == len(self._verbs):
+            has_failed = any(reply.startswith(b"-") for reply in self._replies)
+            kind = "redis-pipeline" if self._begin.then else self._begin.kind
+            self._scene.history.outcomes.append((kind, "uncertain" if has_failed else "ok"))
+
+    def _note(self, place: int, reply: bytes) -> None:
+        scene, cluster = self._scene, self._scene.cluster
+        strict = not (scene.setup.fallback and cluster.is_disturbed)
+        if write := self._writes.get(place):
+            write.retried = cluster.is_disturbed  # a node that has lost a peer may have retried for the client
+            if reply in (b"+OK\r\n", b":1\r\n"):  # a DEL that counts 0 may or may not have written
+                write.acked, write.strict = cluster.now_ns, strict
+        if reply.startswith((b"$", b":0")):
+            read = Read(f"the {self._verbs[place].upper()} {self._name(place)}", self._began_ns, cluster.now_ns, {})
+            read.strict = strict
+            read.region = scene.setup.region_of(self._begin.via)
+            read.follows = tuple(write for at, write in self._writes.items() if at < place)
+            read.precedes = tuple(write for at, write in self._writes.items() if at > place)
+            value = None if reply.startswith((b"$-1", b":0")) else reply.split()[-1]
+            scene.history.last_reads.append(LastRead(read, value))

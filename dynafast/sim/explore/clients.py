@@ -63,6 +63,8 @@ class TrialClient:
         self._links: dict[int, Link] = {}  # by node, as are the channels
         self._channels: dict[int, Channel] = {}
         self._is_earlier = False
+        self._away_ms = 0  # as in `Begin`
+        self._rewound_ms = 0  # by which its clock is set back for the moment
         self._rank = 0  # that its puts ask for; 0: none
         self._script: Generator[Any, None, None]
         self.wait: Wait | None = None
@@ -72,7 +74,7 @@ class TrialClient:
         self._perform_effects()
 
     def _now_s(self) -> float:
-        return self._cluster.now_ns / SECOND
+        return (self._cluster.now_ns - self._rewound_ms * MS) / SECOND
 
     def start(
         self, begin: Begin, ids: int, script: Generator[Any, None, None], on_send: Callable[[Request, Ticket], None]
@@ -80,6 +82,10 @@ class TrialClient:
         """Begin a call. *script* yields what it waits for, and *ids* seeds its write ids."""
         core, machines = self.core, self._cluster.machines
         order = [node for node in dict.fromkeys([*begin.via, *self._known]) if node in self._known]
+        if begin.away_ms or self._away_ms:
+            self._away_ms = begin.away_ms
+            core.disconnect("the client has moved")
+            self._perform_effects()
         if len(self._links) < len(order):
             for address in self._addresses:
                 core.link(address)
@@ -89,7 +95,7 @@ class TrialClient:
         core.hedging.budget = 0
         core.random.seed(ids << 8 | ord(self._name))
         time_ms = EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS
-        core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind))
+        core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind - begin.away_ms))
         self._rank = from_ms(EPOCH_MS + self._cluster.now_ns // MS + AHEAD_MS) if begin.ahead else 0
         core.on_send, self._script, self._is_earlier = on_send, script, begin.earlier
         self._resume()
@@ -151,7 +157,10 @@ class TrialClient:
         node = self._nodes[link.address]
         self._links[node] = link
         channel = self._channels[node] = self._cluster.connect(self._name, node, partial(self._receive, node))
+        # The handshake takes no step. So that a distant client can time it, it begins in that client's past.
+        self._rewound_ms = self._away_ms
         self.core.connected(link)
+        self._rewound_ms = 0
         self._write(link)
         channel.flush()
 

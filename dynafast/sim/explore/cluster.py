@@ -105,6 +105,8 @@ class Machine:
             for connection in (dirty := core.take_dirty()):
                 if data := connection.take():
                     self.wires[connection].send(data)
+                if connection.full:
+                    connection.resume()
             if core.sync_wanted:
                 core.synced(self.disk.end_sync(self.disk.begin_sync()))
             elif not (dirty or core.requests_wait):
@@ -175,6 +177,7 @@ class Cluster:
         homes = self.machines[: setup.replicas : REPLICAS]
         for machine, skew_ms in zip(self.machines, setup.skew, strict=False):
             machine.set_clock(skew_ms)
+            machine.node.runner.rest_ms = setup.rest_s * 1000
             machine.core.certain_until_ns = machine.core.homes.lease_ns = FOREVER_NS
             # The worst case: a node takes over as soon as it suspects the home, and the home never learns of that.
             machine.core.homes.tenures[0] = Tenure.SETTLED if machine in homes else Tenure.NEW

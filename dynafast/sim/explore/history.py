@@ -1,6 +1,7 @@
 """What the clients of one trial did and saw. Times are true nanoseconds, which no node or client knows."""
 
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.checks.orders import FOREVER
@@ -20,6 +21,8 @@ class TrialWrite:
         strict: it was acknowledged without fallbacks.
         refused: the client was told that nothing was written.
         region: that of the client.
+        lag_ns: by how much the time of its client has lagged. A TTL counts from that time.
+        follows: the writes before it in its Redis pipeline.
     """
 
     name: str
@@ -34,6 +37,9 @@ class TrialWrite:
     retried: bool = False
     refused: bool = False
     region: int = 0
+    value: bytes | None = None
+    lag_ns: int = 0
+    follows: "tuple[TrialWrite, ...]" = ()
 
     @property
     def days(self) -> int:
@@ -46,7 +52,14 @@ Shown = dict[TrialWrite, int]  # the write of each value, and the TTL that it ha
 
 @dataclass(slots=True, eq=False)
 class Read:
-    """A get that succeeded. It is *strict* if its quorum overlaps those of strict writes, and *final* after repair."""
+    """A get that succeeded.
+
+    Attributes:
+        shown: its values, the oldest first.
+        strict: its quorum overlaps those of strict writes.
+        final: it came after repair.
+        follows, precedes: the writes before and after it in its Redis pipeline.
+    """
 
     name: str
     began: int
@@ -55,6 +68,15 @@ class Read:
     strict: bool = True
     final: bool = False
     region: int = 0
+    follows: tuple[TrialWrite, ...] = ()
+    precedes: tuple[TrialWrite, ...] = ()
+
+
+class LastRead(NamedTuple):
+    """A get that shows only the last write, as with ``lww`` or Redis. It has a *value* or None, and no `Read.shown`."""
+
+    read: Read
+    value: bytes | None
 
 
 @dataclass(slots=True)
@@ -74,6 +96,7 @@ class History:
     atomic: list[Operation] = field(default_factory=list)
     outcomes: list[tuple[str, str]] = field(default_factory=list)
     rank_error_ns: int = 0
+    last_reads: list[LastRead] = field(default_factory=list)
 
 
 def names(writes: "Shown | set[TrialWrite]") -> str:

@@ -72,7 +72,7 @@ class Narrator:
         return self._actors.setdefault(number, f"x{len(self._actors)}")
 
     def _bytes(self, data: bytes) -> str:
-        if data[:1] in b"*+-:" and data.endswith(b"\r\n"):
+        if data[:1] in b"*+-:$" and data.endswith(b"\r\n"):
             return " ".join(word for word in data.decode().split() if word[0] not in "*$")
         return ", ".join(map(self._message, FrameReader().feed(data)))
 

@@ -10,6 +10,9 @@ began, if the gap exceeds the error of the clocks, or if both are strict and one
 Two plain puts have no other order, even if one was acknowledged before the other began. They are siblings, and neither
 asks the replicas about the other. So an overwrite that is concurrent with both may replace either one alone.
 
+A reader with ``lww`` sees one of the siblings. That must not be one that was acknowledged before another began, if the
+gap exceeds the error of the clocks. The commands of a Redis pipeline count as made one after the other.
+
 With regions, only requests of the same region are strict with each other. Between regions, the clocks alone decide.
 """
 
@@ -21,14 +24,14 @@ from typing import NamedTuple
 from dynafast.sim.checks.atomic import describe, linearizable
 from dynafast.sim.checks.excuses import Excuse
 from dynafast.sim.checks.orders import FOREVER
-from dynafast.sim.explore.history import History, Read, TrialWrite, names
+from dynafast.sim.explore.history import History, LastRead, Read, TrialWrite, names
 
 # The exceptions that the guarantees make.
 RETRIED_OVERWRITE = Excuse.RETRIED_OVERWRITE.label  # timestamps decide whether it beats an earlier write
 STRANDED_RETRY = Excuse.STRANDED_RETRY.label  # it can reappear once the key has forgotten that it was replaced
 CROSSED_IN_FORMAT_4 = Excuse.CROSSED_IN_FORMAT_4.label  # writes that are in flight together can be lost or come back
 EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY, CROSSED_IN_FORMAT_4)
-OF_CROSSINGS = ("lost", "revived", "stale", "no-order", "merge-not-associative")
+OF_CROSSINGS = ("lost", "revived", "stale", "no-order", "not-last", "merge-not-associative")
 REMEMBERED_WRITES = 4
 
 Order = dict[TrialWrite, set[TrialWrite]]  # for each write, all that come before it
@@ -92,6 +95,7 @@ class _Oracle:
 
     def __init__(self, history: History, exceptions: tuple[str, ...]) -> None:
         self.reads, self.error_ns, self.exceptions = history.reads, history.clock_error_ns, exceptions
+        self.last_reads = history.last_reads
         self.rank_error_ns = history.clock_error_ns + history.rank_error_ns
         self.writes = [write for write in history.writes if not write.refused and not write.touch]
         self.touches = [write for write in history.writes if not write.refused and write.touch]
@@ -99,25 +103,33 @@ class _Oracle:
         self.order: Order = {}
         for write in self.writes:  # in the order in which they began
             seen = [one for one in write.saw or () if one in self.order]
-            earlier = seen + [one for one in self.order if one.acked < write.began and self._is_ordered(one, write)]
+            ended = [one for one in self.order if one.acked < write.began or one in write.follows]
+            earlier = seen + [one for one in ended if self._is_ordered(one, write)]
             self.ancestors[write] = _with_earlier(seen, self.ancestors)
             self.order[write] = _with_earlier(earlier, self.order)
 
     def _is_ordered(self, first: TrialWrite, second: TrialWrite) -> bool:
         """Whether *second*, which began after *first* was acknowledged, must count as the later one."""
-        if second.began - first.acked > self.rank_error_ns:
+        if self._is_clearly_later(second, first):
             return True
         if second.overwrite and second.retried and RETRIED_OVERWRITE in self.exceptions:
             return False
         return _quorums_meet(first, second) and (first.overwrite or second.overwrite)
 
+    def _is_clearly_later(self, second: TrialWrite, first: TrialWrite) -> bool:
+        """Whether any clock must put *second* after *first*."""
+        return second.began - first.acked > self.rank_error_ns
+
     def judge(self) -> Finding | None:
+        return self._check_reads() or next(filter(None, map(self._check_last, self.last_reads)), None)
+
+    def _check_reads(self) -> Finding | None:
         choices = []
         for read in self.reads:
             if phantoms := read.shown.keys() - self.order.keys():
                 return _finding("phantom", read, f"{names(phantoms)} was refused or never written")
             due = {write for write in self.writes if _must_see(read, write)}
-            if finding := self._check_replaced(read, due) or self._check_expiry(read):
+            if finding := self._check_replaced(read, due) or self._check_expiry(read) or self._check_sorted(read, due):
                 return finding
             reflected = _with_earlier([*due, *read.shown], self.ancestors)
             missing = self._missing(read, reflected, None)
@@ -145,6 +157,41 @@ class _Oracle:
                     if write.overwrite and value in self.order[write]:
                         return _finding("stale", read, f"the overwrite {write.name} is later than {value.name}")
         return None
+
+    def _check_sorted(self, read: Read, due: set[TrialWrite]) -> Finding | None:
+        """Check that a resolver gets the values with the oldest first."""
+        for first, second in combinations([value for value in read.shown if value in due], 2):
+            if self._is_clearly_later(first, second):
+                return _finding("not-last", read, f"it puts {first.name} before {second.name}, which is older")
+        return None
+
+    def _check_last(self, last: LastRead) -> Finding | None:
+        """Check that some write explains what a reader with ``lww`` has seen, and can be the last one."""
+        read, value = last
+        due = {write for write in self.writes if _must_see(read, write)}
+        if value is None and not due:
+            return None
+        begun = [write for write in self.writes if write.began <= read.ended]
+        sources = {write for write in begun if write.value == value or (value is None and self._is_gone(write, read))}
+        seen = f"{read.name} returns {'nothing' if value is None else names(sources)}"
+        if not sources:
+            return Finding("lost" if value is None else "phantom", f"{seen}, which no write explains")
+        sources.difference_update(read.precedes)
+        if not sources:
+            return Finding("overtaken", f"{seen}, but only a later command of its pipeline explains that")
+        later = [{write for write in due if self._hides(write, source, due)} for source in sources]
+        return Finding("not-last", f"{seen}, but {names(min(later, key=len))} came later") if all(later) else None
+
+    def _is_gone(self, write: TrialWrite, read: Read) -> bool:
+        return write.ttl_ns > 0 and self._may_have_expired(write, read)
+
+    def _hides(self, write: TrialWrite, other: TrialWrite, due: set[TrialWrite]) -> bool:
+        """Whether a reader with ``lww`` who must see *write* cannot take *other* for the last one."""
+        if other in self.ancestors[write]:
+            return not self._may_be_stranded(other)
+        if write.overwrite and other in self.order[write]:
+            return True
+        return other in due and self._is_clearly_later(write, other)
 
     def _may_be_stranded(self, write: TrialWrite) -> bool:
         if STRANDED_RETRY not in self.exceptions or not write.retried:
@@ -187,7 +234,7 @@ class _Oracle:
         return reflected - explained
 
     def _may_have_expired(self, write: TrialWrite, read: Read) -> bool:
-        expiry = write.began + write.ttl_ns - self.error_ns
+        expiry = write.began - write.lag_ns + write.ttl_ns - self.error_ns
         if any(write in (touch.saw or ()) and _must_see(read, touch) for touch in self.touches):
             # Another read may have missed the touch. Its context then covers the value without showing it.
             return any(other.saw is not None and expiry < other.began < read.ended for other in self.writes)
@@ -195,7 +242,9 @@ class _Oracle:
 
 
 def _must_see(read: Read, write: TrialWrite) -> bool:
-    return write.acked != FOREVER if read.final else _quorums_meet(read, write) and write.acked < read.began
+    if read.final:
+        return write.acked != FOREVER
+    return _quorums_meet(read, write) and (write.acked < read.began or write in read.follows)
 
 
 def _quorums_meet(one: Read | TrialWrite, other: TrialWrite) -> bool:

@@ -14,9 +14,12 @@ from dynafast.storage.interface import NEW_FORMAT
 REPLICAS = 3
 AHEAD_MS = 7_200_000
 BEHIND_MS = 30_000
+LAST_READER = "Z"
+LAST_LWW_READER = "X"
 BLIND_KINDS = ("put", "overwrite", "put-twice")
 READING_KINDS = ("get", "replace", "update", "remove", "delete", "touch")
-REDIS_KINDS = ("redis-set", "redis-del")
+REDIS_COMMANDS = ("get", "set", "del")
+REDIS_KINDS = tuple(f"redis-{command}" for command in REDIS_COMMANDS)
 ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add", "atomic-lock")
 
 _EVENT = re.compile(
@@ -39,9 +42,11 @@ class Setup(NamedTuple):
     busy: bool = False  # the atomic key has just changed so often that it is busy; it has a value
     leader: int = 0  # the node that has coordinated those earlier writes
     twins: bool = False  # all values of the Python client are equal
+    lww: bool = False  # calls of the kind get, and one more at the end, have that resolver
     skew: tuple[int, ...] = (0, 0, 0, 0)  # how many milliseconds each node's clock is ahead
     step_us: int = 1000  # the time that a step takes
     timeout_s: int = 2  # of each call
+    rest_s: int = 0  # how old garbage must be for GC; the epoch then lags as much
 
     @property
     def nodes(self) -> int:
@@ -80,6 +85,8 @@ class Begin(NamedTuple):
     earlier: bool = False  # the client sends only the options that earlier releases know
     ahead: bool = False  # its writes are ranked `AHEAD_MS` in the future, as a node with a wrong clock would ask
     behind: bool = False  # the client's time lags by `BEHIND_MS`, as if it had missed a step of the cluster's time
+    away_ms: int = 0  # the client's time lags by so much, because that is how long responses have taken to reach it
+    then: tuple[str, ...] = ()  # the Redis commands that follow the first one in its pipeline
 
     def __str__(self) -> str:
         return ",".join([f"{self.client}:{self.kind}", *_options(self)])
@@ -132,6 +139,10 @@ def _parse_options(words: list[str], defaults: dict[str, Any]) -> dict[str, Any]
             if text:
                 raise ValueError(f"{name} takes no value")
             options[name] = True
+        elif name == "then":
+            options[name] = tuple(text.split("/"))
+            if not set(options[name]) <= set(REDIS_COMMANDS):
+                raise ValueError(f"the commands of a pipeline are {', '.join(REDIS_COMMANDS)}")
         elif not re.fullmatch(r"\d+(/\d+)*", text):
             raise ValueError(f"{name} needs a number")
         else:
@@ -166,7 +177,7 @@ def _checked_event(word: str, setup: Setup) -> str:
 def _parse_begin(word: str, setup: Setup) -> Begin:
     head, *options = word.split(",")
     client, _, kind = head.partition(":")
-    if not re.fullmatch("[A-X]", client):
+    if not re.fullmatch("[A-W]", client):
         raise ValueError("there is no such step")
     if kind not in kinds_for(setup):
         raise ValueError(f"the calls on this key are {', '.join(kinds_for(setup))}")

@@ -18,7 +18,17 @@ from dynafast.sim.explore.history import History
 from dynafast.sim.explore.laws import broken_law
 from dynafast.sim.explore.narrator import Narrator
 from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, in_format_4, judge
-from dynafast.sim.explore.schedule import AHEAD_MS, REDIS_KINDS, REPLICAS, Begin, Schedule, Setup, Step
+from dynafast.sim.explore.schedule import (
+    AHEAD_MS,
+    LAST_LWW_READER,
+    LAST_READER,
+    REDIS_KINDS,
+    REPLICAS,
+    Begin,
+    Schedule,
+    Setup,
+    Step,
+)
 from dynafast.sim.explore.wires import discard
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.world import MS, SECOND, US
@@ -33,7 +43,6 @@ IDLE_MS = 20  # how long to wait at a time for the timers of nodes
 ROUNDING_MS = 2  # nodes and clients each round their time down to milliseconds
 BUSY_COUNT = 60  # changes that make a key busy, and nearly fill the list of its outcomes
 STALE_READS = 30  # more than a schedule has otherwise
-LAST_READER = "Z"
 
 
 class Rig:
@@ -221,7 +230,7 @@ class Trial:
             return not any(machine.disk.present(self.object_key) for machine in self.cluster.machines)
 
         self.cluster.trust_all()
-        if not is_gone() and self.cluster.run_background(is_gone, GC_NS):
+        if not is_gone() and self.cluster.run_background(is_gone, GC_NS + self.setup.rest_s * SECOND):
             self.collected = True
 
     # ---- before and after the steps
@@ -275,12 +284,22 @@ class Trial:
                 raise ViolationError("diverged", "the replicas differ after they have merged each other's records")
 
     def _read_last(self) -> None:
-        self._take(Begin(LAST_READER, "atomic-get") if self.setup.atomic else Begin(LAST_READER, "get", r=1))
+        if self.setup.atomic:
+            self._read(Begin(LAST_READER, "atomic-get"))
+            return
+        self._read(Begin(LAST_READER, "get", r=1))
+        reads = [self.history.reads[-1]]
+        if self.setup.lww:
+            self._read(Begin(LAST_LWW_READER, "get", r=1))
+            reads.append(self.history.last_reads[-1].read)
+        for read in reads:
+            read.name, read.final = "the last get", True
+
+    def _read(self, begin: Begin) -> None:
+        self._take(begin)
         self._drain()
         if self.history.outcomes[-1][1] != "ok":
             raise ViolationError("unreadable", "the last get has failed, although all faults had ended")
-        if not self.setup.atomic:
-            self.history.reads[-1].name, self.history.reads[-1].final = "the last get", True
 
     def _check_ranks(self) -> None:
         if any(machine.node.cluster.replica.lowered for machine in self.cluster.machines):

@@ -484,8 +484,7 @@ class Client(Program):
             self._request = request
             if self._write is not None:
                 self._write.sent_to.append(address)
-                options: dict[str, Any] = request.options or {}
-                self._write.rank = options.get("rank", 0)
+                self._write.rank = request.rank
                 self._write.resent = request.repeat
                 self._write.sent = request.first_sent or self.core.time
                 self._write.first_stamp = self._write.first_stamp or self._write.sent
@@ -498,6 +497,8 @@ class Client(Program):
         """Report a write that was not answered with ok."""
         write, self._write, self.beginning, self._expiring = self._write, None, None, None
         if write is not None:
+            if write.sent_to and self._request is not None:
+                write.rank = self._request.rank
             history.end_write(write, _named(error), unsure=isinstance(error, WriteUncertainError))
 
     def acknowledge(self, history: KeyHistory, result: PutResult, options: dict[str, Any], *, strict: bool) -> None:
@@ -506,6 +507,7 @@ class Client(Program):
         if write is None or self._request is None:
             raise AssertionError("a write that never began was acknowledged")
         write.sent, write.told = self._request.first_sent, self.core.time
+        write.rank = self._request.rank
         write.quorum = options.get("w", self._sim.options.w)
         write.responded = result.receipt.replicas
         judge.acknowledge(history, write, result.dot, result.time, strict=strict)

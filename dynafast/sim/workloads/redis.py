@@ -12,10 +12,11 @@ from dynafast.sim.workloads.programs import Script, Sleep
 TIMEOUT_NS = 5 * SECOND
 POLL_NS = 5 * MS
 
-_REPLY = re.compile(rb"^(?:[-+:]|\$-|\$\d+\r\n).*\r\n", re.MULTILINE)
+REPLY = re.compile(rb"^(?:[-+:]|\$-|\$\d+\r\n).*\r\n", re.MULTILINE)
 
 
-def _encoded(words: Sequence[bytes]) -> bytes:
+def encoded(words: Sequence[bytes]) -> bytes:
+    """Return a command as a client sends it."""
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
@@ -37,7 +38,7 @@ class RedisConnection(Owner):
 
     def pipeline(self, commands: Sequence[Sequence[bytes]]) -> Script[list[bytes] | None]:
         """Send several commands at once, and return their replies, or None as `command` does."""
-        request = b"".join(map(_encoded, commands))
+        request = b"".join(map(encoded, commands))
         deadline_ns = self._world.now + TIMEOUT_NS
         self._input = b""
         while self.is_open and self._world.now < deadline_ns:
@@ -45,7 +46,7 @@ class RedisConnection(Owner):
                 self._network.send(self._end, request)
                 request = b""
             yield Sleep(POLL_NS)
-            if len(replies := _REPLY.findall(self._input)) == len(commands):
+            if len(replies := REPLY.findall(self._input)) == len(commands):
                 return replies
         self.close()
         return None
