@@ -222,12 +222,16 @@ class RegionLag(BackgroundTask):
         self.runner.after_sync(lambda: None)
 
     def _inherit(self, ages_ms: object, requested_ns: int) -> None:
-        """Begin with what a peer knows of each region. Release 0.4.0 does not say, and counts from the start."""
-        if not isinstance(ages_ms, list) or len(ages_ms) != len(self._known_ns):
-            self._known_ns = [self._started_ns] * len(self._known_ns)
-        else:
+        """Begin with what a peer knows of each region. It says so once it sees that this node has no lag to report."""
+        if isinstance(ages_ms, list) and len(ages_ms) == len(self._known_ns):
             told_ns = [requested_ns - age * MS if is_uint(age) else NEVER_NS for age in ages_ms]
             self._known_ns = list(map(max, self._known_ns, told_ns))
+        elif self.cluster.is_mixed:
+            # Release 0.4.0 never says it, and counts from its start.
+            self._count_from_start()
+
+    def _count_from_start(self) -> None:
+        self._known_ns = [self._started_ns] * len(self._known_ns)
 
     def _remembered_ns(self, region: int) -> int:
         """Return up to when this node, or an earlier start of it, has known a region to have all writes."""

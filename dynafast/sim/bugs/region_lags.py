@@ -38,7 +38,7 @@ BUGS = {
     "lag-counts-from-join": Bug(
         "node-joins-beside-a-stale-region",
         UNDERSTATED,
-        around(RegionLag, "_inherit", lambda inherit, lag, _ages, at: inherit(lag, None, at)),
+        instead(RegionLag, "_inherit", lambda lag, *_: lag._count_from_start()),
     ),
     "lag-skips-only-replica": Bug(
         "only-stale-replica-is-out-of-reach",
