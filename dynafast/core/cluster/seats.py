@@ -211,9 +211,14 @@ class SeatMap:
         return False
 
     def is_taken(self, seat: Seat) -> bool:
-        """Return whether a node serves *seat* with its k, or with a higher one."""
-        owner = self.owners[seat.partition].get(seat.seat)
-        return owner is not None and owner.k >= seat.k
+        """Return whether a node has served *seat* with its k, or with a higher one.
+
+        That stays true when the node gives the seat on, or is removed. Otherwise a late reminder of the first giver
+        would let a node take the seat a second time, while the next owner has it too.
+        """
+        partition, number, k = seat
+        holder = self.owners[partition].get(number) or self.moving.get(partition, {}).get(number)
+        return k <= (self.lost.get(partition, {}).get(number, 0) if holder is None else holder.k)
 
     def from_wire(self, message: object) -> list[Seat]:
         """Return the seats that a message lists. Raises PeerProtocolError, also if the cluster has no such seat."""

@@ -63,8 +63,7 @@ class TransferSender(BackgroundTask):
         given = self.cluster.given
         for partition in partitions & given.keys():
             for seat, (_, k) in given[partition].items():
-                lost = self.cluster.seats.lost.get(partition, {}).get(seat, -1)
-                if self.cluster.seats.is_taken(Seat(partition, seat, k)) or lost >= k:
+                if self.cluster.seats.is_taken(Seat(partition, seat, k)):
                     self._arrived.add((partition, seat))
 
     def tick(self, now_ns: int) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 from dynafast._ext.data.record import NEVER
 from dynafast.core import node
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
+from dynafast.core.cluster.seats import Seat, SeatMap
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.links import Links
 from dynafast.core.gc import epochs
@@ -122,6 +123,11 @@ def _span_nothing(follow: Function, repair: FileRepair, corrupt: object) -> None
 
 
 # ---- transfers
+
+
+def _is_served(seats: SeatMap, seat: Seat) -> bool:
+    owner = seats.owners[seat.partition].get(seat.seat)
+    return owner is not None and owner.k >= seat.k
 
 
 def _clear_early(begin: Function, drop: Any, holders: object, partitions: list[int]) -> Iterator[object]:
@@ -246,6 +252,11 @@ BUGS = {
         "seat-from-a-removed-node",
         LOST,
         during(TransferSender, "_give", instead(MemberChanges, "is_surely_member", lambda _: True)),
+    ),
+    "take-seat-twice": Bug(
+        "late-reminder-of-a-seat-that-has-moved-on",
+        ("one-owner", "story: the seat is taken only once"),
+        instead(SeatMap, "is_taken", _is_served),
     ),
     "repair-awaits-own-seat": Bug(
         "record-corrupted-while-its-seat-moves",

@@ -121,6 +121,30 @@ def write_at_a_node_that_gave_its_seat(cluster: ScenarioCluster) -> None:
     cluster.expect(told(answer) in ("unavailable", "uncertain", "timeout"), f"one seat is no quorum: {answer}")
 
 
+@shaped(nodes=1, replicas=1, r=1, w=1)
+def late_reminder_of_a_seat_that_has_moved_on(cluster: ScenarioCluster) -> None:
+    """A node takes a seat and gives it on. Then the first giver, which has heard of neither, reminds it of its gift."""
+    [first] = cluster.hosts
+    with patch.object(first.node.runner.component(Drop), "_start"):
+        second = cluster.join()
+        cluster.settle()
+        cluster.wait(2)
+        _remind_late(cluster, first, second)
+
+
+def _remind_late(cluster: ScenarioCluster, first: Host, second: Host) -> None:
+    state = second.node.cluster
+    taken = {seat.partition: seat for seat in state.own_seats()}
+    third = cluster.join()
+    cluster.as_soon_as(lambda: state.given, "a seat is given on")
+    third.running.pause()
+    seat = taken[min(state.given)]
+    second.node.runner.component(TransferReceiver).remind(first.id, [seat])
+    cluster.wait(2)
+    cluster.expect(seat not in state.own_seats(), "the seat is taken only once")
+    third.running.resume()
+
+
 def record_corrupted_while_its_seat_moves(cluster: ScenarioCluster) -> None:
     """A node with a corrupt record must take back a seat that it gave away. Its repair must not wait for that seat."""
     for partition in range(cluster.sim.options.partitions):
