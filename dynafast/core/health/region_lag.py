@@ -184,16 +184,21 @@ class RegionLag(BackgroundTask):
     def _region_complete_ns(self, region: int) -> int:
         """Return up to when a region has the writes of all others."""
         peers = self._serving(region) or self._peers(region)
-        times = {peer: self._complete_ns() if peer.me else self._told_ns.get(peer, NEVER_NS) for peer in peers}
-        excused = self._spare_hosts(times)
-        counted = [ns for peer, ns in times.items() if peer.usable or peer.host not in excused]
-        return max(min(counted, default=self.runner.now_ns), self._remembered_ns(region))
+        reached = {peer for peer in peers if peer.usable}
+        times = [self._node_complete_ns(peer) for peer in reached]
+        times += [max(map(self._node_complete_ns, replicas)) for replicas in self._without(reached, region)]
+        return max(min(times, default=NEVER_NS if peers else self.runner.now_ns), self._remembered_ns(region))
 
-    def _spare_hosts(self, times: dict[Peer, int]) -> list[int]:
-        """Return the stalest unreachable hosts of a region, but too few to have all replicas of a key."""
-        unreachable = sorted((peer for peer in times if not peer.usable), key=times.__getitem__)
-        copies = min(self.cluster.facts.local_replicas, len({peer.host for peer in times}))
-        return list(dict.fromkeys(peer.host for peer in unreachable))[: copies - 1]
+    def _node_complete_ns(self, peer: Peer) -> int:
+        return self._complete_ns() if peer.me else self._told_ns.get(peer, NEVER_NS)
+
+    def _without(self, reached: set[Peer], region: int) -> list[set[Peer]]:
+        """Return a region's replicas of each partition for which none of the *reached* nodes can speak."""
+        members = set(self._peers(region))
+        if members <= reached:
+            return []
+        rows = (members.intersection(holders) for holders in set(self.cluster.view.holders))
+        return [replicas for replicas in rows if replicas and replicas.isdisjoint(reached)]
 
     def _row(self, region: int, name: str) -> dict[str, object]:
         facts = self.cluster.facts

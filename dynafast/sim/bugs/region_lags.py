@@ -7,6 +7,12 @@ from dynafast.sim.bugs.patches import Bug, Function, around, instead
 UNDERSTATED = ("lag-is-bound",)
 
 
+def _as_if_mixed(inherit: Function, lag: RegionLag, ages_ms: object, requested_ns: int) -> None:
+    inherit(lag, ages_ms, requested_ns)
+    if ages_ms is None:
+        lag._count_from_start()
+
+
 def _skipping_the_dead(update: Function, arrivals: Arrivals, write_quorum: int, now_ns: int) -> None:
     update(arrivals, write_quorum, now_ns)
     reachable = [evidence.sent_ns for peer, evidence in arrivals.members.items() if peer.usable]
@@ -40,9 +46,12 @@ BUGS = {
         UNDERSTATED,
         instead(RegionLag, "_inherit", lambda lag, *_: lag._count_from_start()),
     ),
+    "lag-takes-silence-for-zero": Bug(
+        "node-restarts-before-its-first-save", UNDERSTATED, around(RegionLag, "_inherit", _as_if_mixed)
+    ),
     "lag-skips-only-replica": Bug(
         "only-stale-replica-is-out-of-reach",
         UNDERSTATED,
-        instead(RegionLag, "_spare_hosts", lambda _lag, times: [peer.host for peer in times]),
+        instead(RegionLag, "_without", lambda *_: []),
     ),
 }

@@ -1,10 +1,13 @@
 """Scenarios in which a region lacks writes that no reachable coordinator knows of. `RegionWatch` checks the lag."""
 
+from dynafast.core.health.region_lag import RegionLag
 from dynafast.protocol import Op
+from dynafast.sim.bugs.patches import Function, applied, around
 from dynafast.sim.checks.regions import RegionWatch
 from dynafast.sim.faults.operators import enter
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, shaped
+from dynafast.storage.interface import Batch, Family
 
 EAST, WEST = range(2)
 
@@ -20,6 +23,10 @@ def _begin(cluster: ScenarioCluster) -> tuple[list[Host], list[Host]]:
     _expect_small_lag(cluster, west[0])
     RegionWatch(cluster.sim).watch()
     return east, west
+
+
+def _without_regions(report: Function, lag: RegionLag, to: object) -> dict[str, object]:
+    return {name: age for name, age in report(lag, to).items() if name != "regions"}
 
 
 def _expect_small_lag(cluster: ScenarioCluster, host: Host) -> None:
@@ -92,6 +99,24 @@ def stale_region_restarts(cluster: ScenarioCluster) -> None:
     cluster.kill(*cluster.hosts)
     cluster.start(*cluster.hosts)
     cluster.wait(5)
+
+
+@two_regions
+def node_restarts_before_its_first_save(cluster: ScenarioCluster) -> None:
+    """A node has no saved lag when it restarts during a cut. Its peers take it for one that they have told already."""
+    east, west = _begin(cluster)
+    cluster.cut_off(west)
+    cluster.put(east[0], KEY, b"ada")
+    cluster.wait(5)
+    batch = Batch()
+    batch.delete(Family.META, b"regions.lags")
+    east[1].disk.write(batch)
+    east[1].restart()
+
+    # Its heartbeat can reach a peer after that has connected again, and before that has heard of the restart.
+    with applied(around(RegionLag, "report", _without_regions)):
+        cluster.wait(2)
+    cluster.wait(3)
 
 
 @shaped(nodes=4, regions=2, replicas=1, r=1, w=1, distance_ms=40)
