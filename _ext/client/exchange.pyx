@@ -576,11 +576,14 @@ cdef bint _awaits_rank(Exchange exchange) except -1:
 
     This is Spanner's commit wait. The round trip usually covers it, unless all earlier ones have been slower.
     """
-    cdef double now = exchange.core.now()
-    cdef double ahead_ms = <double>time_to_ms(exchange.request.rank) - <double>time_to_ms(exchange.core.present(now))
-    if not 1 < ahead_ms <= STAMP_LEAD_MAX_MS:   # a rank that is further ahead comes from a wrong clock
+    cdef Request request = exchange.request
+    cdef double lead_ms = <double>time_to_ms(request.rank) - <double>time_to_ms(request.first_sent)
+    cdef double until = (<Ticket>exchange.ticket).handed_at + lead_ms / 1000
+    if lead_ms > STAMP_LEAD_MAX_MS:     # such a rank comes from a wrong clock
         return False
-    exchange.until = min(now + ahead_ms / 1000, exchange.deadline)
+    if until <= exchange.core.now() + 0.001:
+        return False
+    exchange.until = min(until, exchange.deadline)
     exchange.ticket = None
     return True
 
@@ -593,7 +596,7 @@ cdef int _check_stamp(Exchange exchange, Written written) except -1:
     """
     cdef Request request = exchange.request
     cdef double took_ms = 1000 * (exchange.core.now() - exchange.first_asked_at)
-    if written.dot_and_time[2] not in (request.first_sent, request.rank):
+    if written.dot_and_time[2] != request.first_sent:
         return 0                        # the version is that of the first attempt, or was only touched
     if time_to_ms(written.told) > time_to_ms(request.first_sent) + took_ms + STAMP_AGE_MAX_MS:
         raise WriteUncertainError(

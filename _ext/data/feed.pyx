@@ -20,6 +20,7 @@ from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, load_be, put_raw, reserve, store_be
 from dynafast._ext.data.atomic cimport Register, accepted, is_atomic, register_of
 from dynafast._ext.data.record cimport Local, Record, Version, close_context, context_seal
+from dynafast._ext.data.retried cimport shown_time
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
 
@@ -89,7 +90,7 @@ cdef list _shown(Record record):
     if record.dot_count != 1 or dot.size < 0 or dot.expiry:
         return record.shown_at(0)
     id, value = (<const char *>dot.id)[:sizeof(dot.id)], (<const char *>dot.value)[:dot.size]
-    return [[dot.actor, dot.counter, dot.time, id, value]]
+    return [[dot.actor, dot.counter, shown_time(record, dot), id, value]]
 
 
 def recalls(Replica replica not None, bytes object_key not None, uint64_t digest):

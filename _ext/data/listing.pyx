@@ -230,7 +230,7 @@ cdef int _pack_versions(PageWriter writer, State *state, Record record) except -
     state.count = record.live_count(0)
     writer.add(state)
     if record.dot_count == 1 and state.count:
-        return _pack_version(writer, &record.dots[0], record.dots[0].time)
+        return _pack_version(writer, &record.dots[0], shown_time(record, &record.dots[0]))
     shown = [(shown_time(record, &record.dots[i]), i) for i in range(record.dot_count) if record.shown(i, 0)]
     for time, i in sorted(shown):
         _pack_version(writer, &record.dots[i], time)

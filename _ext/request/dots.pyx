@@ -23,7 +23,7 @@ from dynafast._ext.data.record cimport (
     with_touch,
     write_name,
 )
-from dynafast._ext.request.stamps cimport lag_of, time_of_retry
+from dynafast._ext.request.stamps cimport lag_of
 from dynafast._ext.request.table cimport RequestTable, max_age
 from dynafast._ext.wire.connection cimport Options
 
@@ -65,7 +65,7 @@ cdef int check_remembered(Record known, const Options *options) except -1:
 
 cdef Record as_replaced(Version *version, Record known, const Options *options):
     """Give a write that has been replaced the dot of a retry, and return *known* with that dot covered."""
-    version.actor, version.counter, version.time = write_name(version.id), 1, time_of_retry(options)
+    version.actor, version.counter, version.time = write_name(version.id), 1, options.sent
     version.expiry = _expiry_of(version, options)
     return known.merged(Record([(version.actor, 1, version.time)], (), last_of(version)))
 
@@ -113,7 +113,7 @@ cdef class DotIssuer:
             self._check_limits(version.size, held, seen)
         if injected("new-dot"): is_retry = False
         if is_retry:
-            self._retry_dot(version, seen, time_of_retry(options))
+            self._retry_dot(version, seen, options.sent)
         else:
             self._choose_dot(key, version, held, seen, local)
             local.actor = version.actor

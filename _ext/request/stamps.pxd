@@ -6,7 +6,6 @@ from dynafast._ext.clock cimport Clock
 from dynafast._ext.data.record cimport Record, Version
 from dynafast._ext.request.rules cimport Attempt, Bound
 from dynafast._ext.request.write cimport WriteRequest
-from dynafast._ext.wire.connection cimport Options
 
 
 cdef enum:
@@ -32,4 +31,3 @@ cdef class Stamps:
 
 
 cdef uint64_t lag_of(Clock clock) noexcept
-cdef uint64_t time_of_retry(const Options *options) noexcept

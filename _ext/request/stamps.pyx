@@ -4,7 +4,7 @@ The stamp is usually the option ``time``, which also starts the TTL. A wrong clo
 and the next write must exceed it without expiring later. So a refusal names a ``time`` and a ``rank``.
 
 A client's time lags by its distance from the nodes. So it adds a *lead*, and sends the sum as ``rank``: the stamp is
-then no earlier than the start of the call. Nodes do not set their clocks by it, or they would drive each other ahead.
+then no earlier than the start of the call. No clock follows the lead, or clocks would drive each other ahead.
 
 A write with a ``rank`` is never too old. A node has chosen that rank, or has checked its age on arrival.
 """
@@ -16,6 +16,7 @@ from libc.stdint cimport uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Record, Version, floor_of, rank_of, top_of
+from dynafast._ext.data.retried cimport LEAD_MAX_MS, is_lead
 from dynafast._ext.probes cimport reached
 from dynafast._ext.request.rules cimport Attempt, would_be_a_sibling
 from dynafast._ext.request.write cimport WriteRequest
@@ -28,8 +29,8 @@ cdef enum:
     RESERVED_NS = 500_000_000       # how long updates are held back for an overwrite that does not return
 
 cdef uint64_t _AGE_MAX = ms_to_time(STAMP_AGE_MAX_MS)
-cdef uint64_t _LEAD_MAX = ms_to_time(STAMP_LEAD_MAX_MS)
 
+assert LEAD_MAX_MS == STAMP_LEAD_MAX_MS, "The C constant must agree with limits.py."
 assert STAMP_AGE_MAX_MS <= RETRY_EXPIRING_MS, "An expired value must stay until all new writes rank above it."
 assert STAMP_AGE_MAX_MS <= RETRY_MS, "A tombstone must stay until all new writes rank above it."
 
@@ -54,16 +55,6 @@ cdef inline bint _is_stale(uint64_t stamp, uint64_t now) noexcept:
     return stamp + _AGE_MAX <= now
 
 
-cdef inline bint _has_lead(const Options *options) noexcept:
-    """Whether the ``rank`` of a write is so close to its ``time`` that its client may have chosen it."""
-    return options.sent < options.rank <= options.sent + _LEAD_MAX
-
-
-cdef uint64_t time_of_retry(const Options *options) noexcept:
-    """Return the time of a retry's version. It is the same on every node, and no earlier than the start of the call."""
-    return options.rank if _has_lead(options) else options.sent
-
-
 cdef class Stamps:
     """Remembers the latest refusals of one node. Forgetting one is safe: that write may only be refused again."""
 
@@ -83,7 +74,7 @@ cdef class Stamps:
             return True
         if now <= fresh_until + ms_to_time(min(write.conn.receiving_ms, options.timeout_ms)):
             options.rank = stamp
-        elif _has_lead(options) and _is_stale(stamp, now):
+        elif is_lead(options.sent, options.rank) and _is_stale(stamp, now):
             write.conn.fail(write.id, "late", "the write is too old: send it again with the given time", {"time": now})
             return False
         return True
@@ -108,8 +99,8 @@ cdef class Stamps:
         if refusal != NULL and refusal.stamp:       # the refusal of a retry has no new stamp
             # Earlier clients send no `rank`. A retry with the old `time` comes from one that has missed the refusal.
             return stamp if attempt.is_retry and write.options.sent < refusal.time else max(stamp, refusal.stamp)
-        if write.options.rank > write.options.sent + _LEAD_MAX:     # a node has chosen it since the write began
-            return stamp
+        if write.options.rank > write.options.sent + ms_to_time(LEAD_MAX_MS):
+            return stamp                    # a node has chosen it since the write began
         if lag > ms_to_time(DRIFT_MS) or (not write.options.rank and _is_stale(stamp, self.clock.now())):
             reached("stamp-lags-system-clock" if lag else "stamp-is-stale")
             attempt.least_stamp = self.clock.now() + lag

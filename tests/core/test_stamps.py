@@ -112,9 +112,11 @@ def test_a_lead_does_not_excuse_an_old_stamp(cluster):
     assert overwrite(cluster, b"new", time=refusal[4]["time"])[0] == Op.WRITTEN
 
 
-def test_a_lead_moves_no_clock(cluster):
+@pytest.mark.parametrize("repeat", [False, True])
+def test_a_lead_moves_no_clock(cluster, repeat):
     time = now(cluster)
-    assert overwrite(cluster, b"new", time=time, rank=time + from_ms(400))[0] == Op.WRITTEN
+    assert overwrite(cluster, b"new", time=time, rank=time + from_ms(400), repeat=repeat)[0] == Op.WRITTEN
+    assert len(versions(cluster)) == 1
     assert now(cluster) < time + from_ms(100)
 
 

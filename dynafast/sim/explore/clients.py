@@ -1,6 +1,7 @@
 """A shell around the Python client's core, which itself retries, takes new timestamps and chooses nodes."""
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
 from functools import partial
 from random import Random
 from typing import Any
@@ -28,6 +29,26 @@ class _TrialCore(Core):
     """Reports each request that it sends, and keeps the first ring that it has read."""
 
     on_send: Callable[[Request, Ticket], None]
+    away_ms = 0  # as in `Begin`
+    rewound_ms = 0  # by which its clock is set back for the moment
+
+    @contextmanager
+    def in_the_past(self) -> Iterator[None]:
+        """Set the clock back by the client's distance.
+
+        Steps take too little time for a distant client. So it sends in its past: each message then has a time that
+        lags by the distance, and each round trip seems to take at least as long.
+        """
+        self.rewound_ms = self.away_ms
+        yield
+        self.rewound_ms = 0
+
+    def hear(self, time: int, address: str) -> int:
+        """See `Core`. Its time must be known for the past too."""
+        if not self.away_ms:
+            return super().hear(time, address)
+        with self.in_the_past():
+            return super().hear(time - from_ms(self.away_ms), address)
 
     def send(self, address: str, request: Request, deadline: float, owner: Any) -> Ticket:
         """See `Core`."""
@@ -63,8 +84,6 @@ class TrialClient:
         self._links: dict[int, Link] = {}  # by node, as are the channels
         self._channels: dict[int, Channel] = {}
         self._is_earlier = False
-        self._away_ms = 0  # as in `Begin`
-        self._rewound_ms = 0  # by which its clock is set back for the moment
         self._rank = 0  # that its puts ask for; 0: none
         self._script: Generator[Any, None, None]
         self.wait: Wait | None = None
@@ -74,7 +93,7 @@ class TrialClient:
         self._perform_effects()
 
     def _now_s(self) -> float:
-        return (self._cluster.now_ns - self._rewound_ms * MS) / SECOND
+        return (self._cluster.now_ns - self.core.rewound_ms * MS) / SECOND
 
     def start(
         self, begin: Begin, ids: int, script: Generator[Any, None, None], on_send: Callable[[Request, Ticket], None]
@@ -82,8 +101,8 @@ class TrialClient:
         """Begin a call. *script* yields what it waits for, and *ids* seeds its write ids."""
         core, machines = self.core, self._cluster.machines
         order = [node for node in dict.fromkeys([*begin.via, *self._known]) if node in self._known]
-        if begin.away_ms or self._away_ms:
-            self._away_ms = begin.away_ms
+        if begin.away_ms or core.away_ms:
+            core.away_ms = begin.away_ms
             core.disconnect("the client has moved")
             self._perform_effects()
         if len(self._links) < len(order):
@@ -95,7 +114,8 @@ class TrialClient:
         core.hedging.budget = 0
         core.random.seed(ids << 8 | ord(self._name))
         time_ms = EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS
-        core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind - begin.away_ms))
+        with core.in_the_past():
+            core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind - begin.away_ms))
         self._rank = from_ms(EPOCH_MS + self._cluster.now_ns // MS + AHEAD_MS) if begin.ahead else 0
         core.on_send, self._script, self._is_earlier = on_send, script, begin.earlier
         self._resume()
@@ -145,7 +165,9 @@ class TrialClient:
                     self._channels.pop(node).abandon()
 
     def _write(self, link: Link) -> None:
-        if data := self.core.output(link):
+        with self.core.in_the_past():
+            data = self.core.output(link)
+        if data:
             channel = self._channels[self._nodes[link.address]]
             if self._rank:
                 data = _with_rank(data, self._rank)
@@ -157,10 +179,8 @@ class TrialClient:
         node = self._nodes[link.address]
         self._links[node] = link
         channel = self._channels[node] = self._cluster.connect(self._name, node, partial(self._receive, node))
-        # The handshake takes no step. So that a distant client can time it, it begins in that client's past.
-        self._rewound_ms = self._away_ms
-        self.core.connected(link)
-        self._rewound_ms = 0
+        with self.core.in_the_past():
+            self.core.connected(link)
         self._write(link)
         channel.flush()
 
