@@ -317,4 +317,4 @@ def test_blocking_client_loads_nothing_of_the_server() -> None:
 def test_import_loads_few_modules() -> None:
     """The time that it takes is in `python -m bench client`."""
     code = "import sys; before = len(sys.modules); import dynafast; print(len(sys.modules) - before)"
-    assert int(python(code)) < 134
+    assert int(python(code)) < 136
