@@ -33,9 +33,9 @@ from dynafast.storage.interface import NEW_FORMAT
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
 REGION_DISTANCES_MS = (2, 15, 40, 100)  # the same, if each region has quorums of its own
-REGION_ENDINGS = ("lose_region", "close_region", None, None)
-# The first two shape the cluster in their own way. The probes of the others assume that all hosts share one quorum.
-WITHOUT_REGIONS = frozenset({"lose_host", "lose_zone", "sick", "overload"})
+REGION_ENDINGS = ("lose_region", "lose_unsent", "close_region", None, None)
+# The first shapes the cluster in its own way. The probes of the others assume that all hosts share one quorum.
+WITHOUT_REGIONS = frozenset({"lose_zone", "sick", "overload"})
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
 EARLIER_FORMATS = (2, 2, 3, 4, 4)
 GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
@@ -45,7 +45,9 @@ VISITORS = 4
 PIPELINE_USERS = 2
 CLIENT_DISTANCES_MS = (10, 40, 100)
 PROBED = frozenset({"sick", "overload"})  # the probes of these faults account for all load and all other faults
-UNBUDGETED = frozenset({"backup", "corrupt_file"})  # these can lose the only copy of a key that has no history
+UNBUDGETED = frozenset(
+    {"backup", "corrupt_file", "lose_unsent"}
+)  # they can lose the only copy of a key without history
 AIMED_ONE_IN = 2  # of the seeds that draw faults
 AIMED_SHARE = 0.2  # of all steps; most of those never occur in a run
 UNREPAIRED_ONE_IN = 3
@@ -260,7 +262,8 @@ def _add_regions(rng: Random, options: Options, count: int, *, draws_faults: boo
     if draws_faults:
         options.weights["cut_region"] = rng.choice([2, 5])
         # The mirrors, backups and gateways of workloads would keep the addresses of a region that has gone.
-        if (ending := rng.choice(REGION_ENDINGS)) and not options.workloads:
+        ending = rng.choice(REGION_ENDINGS)
+        if ending and not options.workloads and not (options.redis_users and ending in UNBUDGETED):
             options.weights[ending] = 5
 
 

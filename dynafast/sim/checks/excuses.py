@@ -54,6 +54,10 @@ class Excuse(Enum):
         "Until such a node reaches a member that knows of its removal, it may serve old values, and acknowledge writes"
         " that are lost."
     )
+    LOST_REGION = (
+        "The loss of a region loses the writes of ordinary keys that had not left it, including deletes.",
+        "operations/regions.md",
+    )
     # Availability
     MOVED_HINT = "The fallback keeps each write as a hint, up to a limit, and delivers it when the replica returns."
     DEGRADED = "With degrade=True, one host is enough."
@@ -245,6 +249,11 @@ def for_restored_key(sim: SimulatedCluster, key: bytes, by_ns: int = NEVER) -> E
     """Excuse what relies on synced data, as Paxos and the feed do, if a restore had changed *key* by a time."""
     is_restored = any(restore.at_ns <= by_ns and stored_as(key) in restore.keys for restore in sim.restores)
     return Excuse.RESTORED_DIRECTORY if is_restored else None
+
+
+def for_unsent_write(sim: SimulatedCluster, write: Write, region: int) -> Excuse | None:
+    """Excuse the loss of a write with its *region*, if it was made there and asked for no copy elsewhere."""
+    return Excuse.LOST_REGION if write.region == region and write.quorum <= sim.options.replicas else None
 
 
 def for_lost_seat(sim: SimulatedCluster, key: bytes, since_ns: int) -> Excuse | None:

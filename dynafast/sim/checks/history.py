@@ -221,6 +221,21 @@ class KeyHistory:
             self.dead = joined(self.dead, write.covers)
             self.gone |= write.seen
 
+    def retract(self, lost: list[Write]) -> None:
+        """Note that some acknowledged writes may be gone. Each now counts as one with an unknown outcome."""
+        for write in lost:
+            self.end_write(write, "lost with its region", unsure=True)
+            self.acked &= ~write.bit
+            write.acked_ns = 0
+        if self.strict & ~self.acked:
+            self.drift()
+        self.deletions = [deletion for deletion in self.deletions if deletion.tombstone not in lost]
+        self.buried, self.gone_at_last = {}, 0
+        for write in self.writes:
+            if write.acked_ns:
+                self.buried = joined(self.buried, write.covers)
+                self.gone_at_last |= write.seen
+
     def forget_ranks(self, host: str) -> None:
         """Note that a machine need not remember the overwrites that it has stored, since its disk has lost data."""
         self._overwrites_at.pop(host, None)

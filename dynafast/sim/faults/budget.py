@@ -9,7 +9,9 @@ from collections.abc import Sequence
 from dynafast._ext.data.atomic import ACCEPTED
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import KeyHistory, joined
+from dynafast.sim.checks.writes import Write
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import hinted_for, record_of, stored_as
 from dynafast.sim.machines.host import Host
@@ -49,6 +51,35 @@ class Budget:
 
     def allows_lost_region(self) -> bool:
         """Whether the machines that are struck together may all die, although they have a whole region's replicas."""
+        return self._others_have_every_partition() and all(map(self._allows_all_losses, self._together))
+
+    def unsent_writes(self) -> dict[KeyHistory, list[Write]] | None:
+        """Return the acknowledged writes that would be lost with the region whose machines are struck together.
+
+        Return None if the guarantees do not allow that, or if more would be lost.
+        """
+        sim, first = self._sim, self._together[0]
+        if not (self._others_have_every_partition() and all(map(self._spares_atomic_keys, self._together))):
+            return None
+        unsent: dict[KeyHistory, list[Write]] = {}
+        for history in sim.histories:
+            elsewhere = self._elsewhere(first, history.key)
+            for write in history.writes:
+                if write.acked_ns and self._only_they_have(history, write, elsewhere):
+                    if excuses.for_unsent_write(sim, write, first.region) is None:
+                        return None
+                    unsent.setdefault(history, []).append(write)
+        return unsent
+
+    def _only_they_have(self, history: KeyHistory, write: Write, elsewhere: dict[int, int]) -> bool:
+        here = [covered(host, history.key, durable=False) for host in self._together]
+        return any(
+            elsewhere.get(actor, 0) < counter <= context.get(actor, 0)
+            for actor, counter in write.dots
+            for context in here
+        )
+
+    def _others_have_every_partition(self) -> bool:
         others = [host for host in self._sim.hosts if host not in self._together]
         if not all(host.awake and host.counts for host in self._sim.hosts):
             return False
@@ -57,11 +88,13 @@ class Budget:
             is_covered = all(ids.intersection(seats.holders(partition)) for partition in range(seats.partitions))
             if seats.lost or seats.moving or not is_covered:
                 return False
-        return all(map(self._allows_all_losses, self._together))
+        return True
 
     def _allows_all_losses(self, host: Host) -> bool:
-        atomic_keys = (ATOMIC_PREFIX + key for key in self._sim.guarded)
-        return self.allows_loss(host) and all(self._agreed_elsewhere(host, key) for key in atomic_keys)
+        return self.allows_loss(host) and self._spares_atomic_keys(host)
+
+    def _spares_atomic_keys(self, host: Host) -> bool:
+        return all(self._agreed_elsewhere(host, ATOMIC_PREFIX + key) for key in self._sim.guarded)
 
     def _agreed_elsewhere(self, host: Host, key: bytes) -> bool:
         """Whether another machine has accepted the state of an atomic key that *host* has, or a later one."""

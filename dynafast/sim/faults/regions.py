@@ -6,6 +6,10 @@ from random import Random
 from typing import Any
 
 from dynafast.protocol import Op, Status
+from dynafast.sim.checks import excuses
+from dynafast.sim.checks.excuses import Excuse
+from dynafast.sim.checks.history import KeyHistory
+from dynafast.sim.checks.writes import Write
 from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.failures import a_host, a_while, block
 from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, may_be_done, told
@@ -21,6 +25,7 @@ ONE_WAY = 0.25  # share of the cuts
 WITHOUT_A_KEEPER = 0.15  # share of the cuts at whose end a node with hints is down
 HINTS_NS = 3 * SECOND  # how long such a cut lasts, and then the node's outage at least
 RESTARTS_APART = 0.7  # share of the restarts that find the other regions out of reach
+UNSENT_NS = 1500 * MS  # for how long a region is cut off before it is lost, at most
 DOWN_NS = 20 * SECOND  # how long a restarting region may be down, which is longer than other faults last
 APART_NS = 8 * SECOND  # how long it then serves alone, at least
 
@@ -89,17 +94,57 @@ def _destroy(sim: SimulatedCluster, rng: Random, hosts: list[Host], looks: int) 
         return
     for host in hosts:
         sim.network.unblock("clients", host.name)
-        if is_allowed:
-            budget.strike(host)
-        else:
+        if not is_allowed:
             sim.end_change(host)
     if is_allowed:
-        sim.world.trace(f"region {hosts[0].zone} is lost")
-        for host in hosts:
-            host.kill()
-            host.counts, host.doomed = False, True
-            sim.forget(host)
-        sim.heal_later(a_while(rng) // 4, partial(_remove, sim, rng, hosts, 0))
+        _bury(sim, rng, hosts)
+
+
+@fault("regions", Frequency.ONLY_NAMED)
+def lose_unsent(sim: SimulatedCluster, rng: Random) -> str:
+    """Cut a region off while its clients write, and destroy it with those writes. Then do as `lose_region` does."""
+    inside, outside = _a_region(sim, rng)
+    assume(not sim.changing and not sim.procedures and not sim.excused[Excuse.LOST_REGION.label])
+    assume(all(host.awake for host in sim.hosts) and sim.begin_change(*inside))
+    pairs = [(one.name, other.name) for one in inside for other in outside]
+    for pair in pairs:
+        sim.network.block(*pair)
+
+    def strike() -> None:
+        unsent = Budget(sim, together=inside).unsent_writes() if sim.faulty else None
+        if unsent:
+            _lose_with(sim, rng, inside, unsent)
+        else:
+            for host in inside:
+                sim.end_change(host)
+        for pair in pairs:
+            sim.network.unblock(*pair)
+
+    sim.heal_later(rng.randrange(UNSENT_NS), strike)
+    return str(inside[0].zone)
+
+
+def _lose_with(sim: SimulatedCluster, rng: Random, hosts: list[Host], unsent: dict[KeyHistory, list[Write]]) -> None:
+    """Destroy a region's machines, and with them all that they have sent but not delivered."""
+    for end in list(sim.network.ends.values()):
+        if any(end.owner is host.process for host in hosts):
+            sim.network.reset(end)
+    for history, writes in unsent.items():
+        excuses.granted(Excuse.LOST_REGION, len(writes))
+        history.retract(writes)
+    _bury(sim, rng, hosts)
+
+
+def _bury(sim: SimulatedCluster, rng: Random, hosts: list[Host]) -> None:
+    budget = Budget(sim, together=hosts)
+    for host in hosts:
+        budget.strike(host)
+    sim.world.trace(f"region {hosts[0].zone} is lost")
+    for host in hosts:
+        host.kill()
+        host.counts, host.doomed = False, True
+        sim.forget(host)
+    sim.heal_later(a_while(rng) // 4, partial(_remove, sim, rng, hosts, 0))
 
 
 def _remove(sim: SimulatedCluster, rng: Random, dead: list[Host], count: int) -> None:

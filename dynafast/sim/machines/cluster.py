@@ -205,7 +205,10 @@ class SimulatedCluster:
         host.on_stored, host.on_seats, host.on_giving_up = self._stored, self._see_seats, self._note_giving_up
         host.audit, host.traffic = self.audit, self.traffic
         if regions := self.facts.regions:
-            host.zone = zone or regions[len(self.every_host) % len(regions)]
+            machine, worker = divmod(len(self.every_host), self.options.workers)
+            host.zone = zone or regions[machine % len(regions)]
+            if worker and self.every_host[-1].zone == host.zone:
+                host.label = self.every_host[-1].label
             host.region = self.facts.region_of(host.zone)
             self.network.locate(name, host.zone)
         else:
