@@ -334,10 +334,15 @@ class Simulation(SimulatedCluster):
         if self.faults.keys() & set(GROUPS["clocks"]):
             clock_faults.check_recovered(self)
 
-    def set_time_back(self) -> None:
-        """Check that counters survive a reset of the cluster's time. No other check can follow this one."""
+    def last_trial(self) -> None:
+        """Set the time of a cluster with counters back, or perhaps split another cluster. No check can follow either.
+
+        After a reset, the GC epoch lies in the future, so the retry of an atomic change can never learn its outcome.
+        """
         if self._counter_users is not None:
             self._counter_users.check_setback(self.unrest)
+        else:
+            waiting.check_drawn_split(self)
 
     def converge(self) -> None:
         """Wait until nothing is in progress and all replicas are equal."""
@@ -424,11 +429,10 @@ def simulate(
     try:
         with watching(sim.reached, once=True), injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
             runs = [stack.enter_context(closing(_workload(name)(sim))) for name in options.workloads]
-            for phase in (sim.set_up, sim.safety, sim.liveness, sim.set_time_back):
+            for phase in (sim.set_up, sim.safety, sim.liveness, sim.last_trial):
                 for run in runs:
                     next(run, None)
                 phase()
-            waiting.check_drawn_split(sim)
     except ViolationError as violation:
         return sim.result(violation)
     except Exception as error:  # noqa: BLE001 - whatever the core raises is a bug, found by this seed

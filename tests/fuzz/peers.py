@@ -39,7 +39,7 @@ def fuzz(seed: int, count: int = 300) -> Counter:
             data = b"".join(map(frame, messages))
         received(process, end, data)
 
-    unchecked = dict.fromkeys(("watch_margin", "liveness", "set_time_back"), nothing)
+    unchecked = dict.fromkeys(("watch_margin", "liveness", "last_trial"), nothing)
     with patch.object(Process, "received", garble), patch.multiple(Simulation, begin_faults=begin, **unchecked):
         violation = simulate(seed, ops=count, workloads=rng.choice([[], [], ["feed"], ["backup"]])).violation
     if violation is not None and violation.invariant == "core-raises-nothing":
