@@ -184,10 +184,13 @@ class RegionLag(BackgroundTask):
     def _region_complete_ns(self, region: int) -> int:
         """Return up to when a region has the writes of all others."""
         peers = self._serving(region) or self._peers(region)
+        if not peers:
+            # Its first nodes will copy their partitions from another region, which may lag itself.
+            return min(self._region_complete_ns(other) for other in range(len(self._known_ns)) if self._members(other))
         reached = {peer for peer in peers if peer.usable}
         times = [self._node_complete_ns(peer) for peer in reached]
         times += [max(map(self._node_complete_ns, replicas)) for replicas in self._without(reached, region)]
-        return max(min(times, default=NEVER_NS if peers else self.runner.now_ns), self._remembered_ns(region))
+        return max(min(times, default=NEVER_NS), self._remembered_ns(region))
 
     def _node_complete_ns(self, peer: Peer) -> int:
         return self._complete_ns() if peer.me else self._told_ns.get(peer, NEVER_NS)
