@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from importlib.util import cache_from_source
 from pathlib import Path
 from typing import Any
 
@@ -73,6 +74,8 @@ def changed_tree(original: Path, sources: Mapping[str, str], cache: Path) -> Ite
         copy_package(original, tree)
         for path, source in sources.items():
             (tree / path).write_text(source, "utf-8")
+            # Python would trust its bytecode if the mutant had the same size, and was written in the same second.
+            Path(cache_from_source(tree / path)).unlink(missing_ok=True)
         if compiled := {module_of(tree, path) for path in sources if not path.endswith(".py")}:
             _compile(tree, compiled, cache)
         yield tree
