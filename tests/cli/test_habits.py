@@ -25,7 +25,10 @@ def all_commands(group=cli, path=()):
             yield from all_commands(command, (*path, name))
 
 
-def test_every_command_has_its_help_in_three_ways(run):
+def test_every_command_has_its_help_in_three_ways(run, monkeypatch):
+    # click remembers the names of a command's help option, and other tests call commands without the top group.
+    for _, command in all_commands():
+        monkeypatch.setattr(command, "_help_option", None, raising=False)
     for path in [(), *dict(all_commands())]:
         full = run(*path, "--help")
         assert (full.status, full.out.startswith(b"Usage: dynafast")) == (0, True), path

@@ -34,7 +34,7 @@ from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer import stream
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.sender import TransferSender
-from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, around, during, instead, nothing
+from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, around, during, expecting, instead, nothing
 from dynafast.storage.interface import Batch, Family
 
 _BOOT = b"boot"  # where `clean-copy` stores the boot id
@@ -255,7 +255,7 @@ BUGS = {
     ),
     "take-seat-twice": Bug(
         "late-reminder-of-a-seat-that-has-moved-on",
-        ("one-owner", "story: the seat is taken only once"),
+        ("one-owner", *expecting("the seat is taken only once")),
         instead(SeatMap, "is_taken", _is_served),
     ),
     "repair-awaits-own-seat": Bug(

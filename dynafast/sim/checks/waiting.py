@@ -20,7 +20,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.operators import OperatorRequest
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
-from dynafast.sim.machines.world import MS, SECOND
+from dynafast.sim.machines.world import MS, SECOND, US
 from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep
 
 INVARIANT = "split-ends-calls"
@@ -70,8 +70,9 @@ class _LastingSplit:
         self._near = near
         self._far = [host for host in sim.hosts if host not in near]
         self._region = rng.choice(near).region
+        options = sim.options
         self._keys = [b"split-%d" % number for number in range(keys)]
-        self._trip_ns = 2 * (sim.options.distance_ms * MS + sim.options.latency_us * 1000)
+        self._trip_ns = 2 * ((options.distance_ms + options.client_distance_ms) * MS + options.latency_us * US)
         self._calls: list[WatchedCall] = []
 
     def run(self) -> None:

@@ -4,7 +4,8 @@ Syncs take no time. Background tasks run only in `Cluster.run_background`, becau
 Elsewhere the adversary takes their place: it decides who suspects whom, and when a record is repaired.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cache, lru_cache, partial
 from itertools import permutations
 from random import Random
@@ -228,6 +229,16 @@ class Cluster:
         """End all suspicions."""
         for peer in self._peers.values():
             peer.suspected, peer.silent_ns = False, 0
+
+    @contextmanager
+    def trusting(self) -> Iterator[None]:
+        """Suspend all suspicions for a ``with`` block."""
+        suspected = [peer for peer in self._peers.values() if peer.suspected]
+        for peer in suspected:
+            peer.suspected = False
+        yield
+        for peer in suspected:
+            peer.suspected = True
 
     def reset(self, one: int, other: int) -> None:
         """Let one node lose its connection to another, and open a new one."""

@@ -60,7 +60,9 @@ class Rig:
     def client(self, name: str, nodes: range) -> TrialClient:
         """Return the client with that name which uses those nodes."""
         if (name, nodes) not in self._clients:
-            self._clients[name, nodes] = TrialClient(self.cluster, name, nodes)
+            # A client keeps its first ring, which must not carry this trial's suspicions into the next.
+            with self.cluster.trusting():
+                self._clients[name, nodes] = TrialClient(self.cluster, name, nodes)
         return self._clients[name, nodes]
 
 

@@ -3,9 +3,12 @@
 from collections.abc import Callable
 from typing import Any, ClassVar
 
+from dynafast._ext.codec import FrameReader
+from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call, Defaults
 from dynafast.errors import DynafastError
 from dynafast.limits import VERSIONS_MAX_COUNT
+from dynafast.protocol import Op
 from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session, SessionEndedError, State
 from dynafast.sim.checks.history import ViolationError
@@ -276,10 +279,18 @@ def login_that_a_quorum_lacks(shop: Shop) -> None:
 
 
 def logout_as_the_majority_vanishes(shop: Shop) -> None:
-    """A logout is in flight when its node loses both peers. Its outcome is unknown, and yet the page succeeds."""
+    """A logout is lost on its way as its node loses both peers. Its outcome is unknown, and yet the page succeeds."""
     session = shop.far.log_in(b"ada")
     shop.hide(shop.far, shop.hosts[:2])
     shop.part(shop.hosts[2:])
+    network = shop.sim.network
+
+    def lose_first_put(end: End, data: bytes) -> None:
+        if end.owner is shop.far and any(message[0] == Op.PUT for message in FrameReader().feed(data)):
+            network.watch_sent = None
+            network.reset(end)
+
+    network.watch_sent = lose_first_put
     shop.far.log_out(session)
     shop.expect_data(session, None)
 
