@@ -129,8 +129,11 @@ class RegionLag(BackgroundTask):
         else:
             return
         evidence.repaired_ns = max(evidence.repaired_ns, repaired_ns)
+        if "sent" not in ages:
+            # The peer may keep hints for this region. Repair sees none of those, since it compares only replicas.
+            return
         evidence.sent_ns = max(evidence.sent_ns, repaired_ns)
-        if "sent" in ages and not has_missed:
+        if not has_missed:
             evidence.sent_ns = max(evidence.sent_ns, requested_ns - ages["sent"])
 
     def _has_hints(self, peer: Peer) -> bool:
