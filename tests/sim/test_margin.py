@@ -124,6 +124,18 @@ def test_a_node_must_not_leave_with_a_hint():
         leave_with_a_hint()
 
 
+def test_a_stopping_node_sends_no_entry_that_has_changed_during_its_sync():
+    stage = watched(nodes=3)
+    host = stage.hosts[0]
+    host.slow = 100
+    host.running.stop()
+    stage.as_soon_as(lambda: host.running.syncing, "the last entry is being synced")
+    sealed = host.node.cluster.own.version
+    host.node.cluster.change_own(Batch(), weight=2)
+    stage.until(lambda: not host.up, "it has stopped")
+    assert stage.hosts[1].node.cluster.membership.entries[host.id].version >= sealed
+
+
 def test_an_entry_must_be_synced_before_others_hear_of_it():
     stage = watched(nodes=3)
     host = stage.hosts[0]

@@ -208,6 +208,14 @@ class ClusterState:
         """Return the entries of all members, with the present entry of this node, which others may not have yet."""
         return [self.own if entry.id == self.own.id else entry for entry in self.membership.members()]
 
+    @property
+    def published(self) -> Entry:
+        """The latest entry of this node that is synced. No other may be sent.
+
+        After a power cut, a peer that knew a later one would make this node take its data directory for an old copy.
+        """
+        return self.membership.entries[self.own.id]
+
     def local_members(self) -> list[Entry]:
         """Return those of the `members` that are in this node's region."""
         return [entry for entry in self.members() if not self.peers[entry.id].remote]

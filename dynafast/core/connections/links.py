@@ -187,7 +187,7 @@ class Links:
             raise RefusedError(
                 f"this is node {own.id.hex()}, not the one the caller expects",
                 # If many nodes have new addresses, this may be the first that the caller hears of any of them.
-                {"entries": [self._cluster.membership.entries[own.id].to_wire()]} if cluster is not None else {},
+                {"entries": [self._cluster.published.to_wire()]} if cluster is not None else {},
                 code="wrong-node",
             )
         if fields["role"] == "peer":

@@ -115,7 +115,7 @@ class Incarnations(BackgroundTask):
 
         def tell() -> None:
             for peer in peers:
-                runner.call(peer, Op.GOSSIP, [{"entries": [cluster.own.to_wire()]}], RESPONSE_MS, told)
+                runner.call(peer, Op.GOSSIP, [{"entries": [cluster.published.to_wire()]}], RESPONSE_MS, told)
 
         runner.after_sync(tell)
 

@@ -127,10 +127,10 @@ class Leave(BackgroundTask):
 
         The message also names the nodes that left or were removed before: perhaps only this node knows of them.
         """
-        if self._telling:
+        cluster = self.cluster
+        if self._telling or cluster.published.status is not Status.LEFT:
             return
         self._telling = True
-        cluster = self.cluster
 
         def told(answered: int) -> None:
             if answered:
@@ -139,5 +139,5 @@ class Leave(BackgroundTask):
                 self._telling = False
 
         gone = [entry for _, entry in sorted(cluster.membership.entries.items()) if not entry.member]
-        news = [entry.to_wire() for entry in gone if entry.id != cluster.own.id] + [cluster.own.to_wire()]
+        news = [entry.to_wire() for entry in gone if entry.id != cluster.own.id] + [cluster.published.to_wire()]
         self.runner.call_all(cluster.linked_peers(), Op.GOSSIP, [{"entries": news}], TELL_MS, told)
