@@ -82,7 +82,7 @@ def mention_others_of_name(client: Client, key: bytes, *, but: Kind | None, dele
         elif reads is None:
             note(f"dynafast: {sentence}: redis-cli type {name}")
         else:
-            window = ["--window", f"{entry.window_ms / 1000:.15g}"] if entry.window_ms else []
+            window = ["--window", f"{entry.window:.15g}"] if entry.window else []
             note(f"dynafast: {sentence}: {_command([*reads.split(), *window], name)}")
 
 

@@ -137,7 +137,7 @@ def _entry_with_values(client: Client, entry: Entry) -> bytes:
 
 def counter_fields(client: Client, counter: Entry) -> dict[str, object]:
     """Return the fields of a counter in JSON: its count, and the seconds of its window or None."""
-    return {"count": count_of(client, counter), "window": counter.window_ms / 1000 or None}
+    return {"count": count_of(client, counter), "window": counter.window}
 
 
 def _values_line(found: GetResult | AtomicValue, **names: bytes) -> bytes:

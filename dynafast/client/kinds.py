@@ -16,7 +16,7 @@ from dynafast._ext.keys import item_key, items_prefix
 from dynafast.client.blocking import Client
 from dynafast.client.calls import Call
 from dynafast.client.calls.atomic import atomic_value
-from dynafast.client.counters.layout import MARK, CounterWindow, window_id
+from dynafast.client.counters.layout import CounterWindow, series_prefix, window_id
 from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue, GetResult
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, TooLargeError
@@ -53,6 +53,11 @@ class Entry(NamedTuple):
     found: GetResult | AtomicValue | None = None
     window_ms: int = 0
 
+    @property
+    def window(self) -> float | None:
+        """The length of a counter's windows as `Client.counter` takes it: in seconds, or None if it is permanent."""
+        return self.window_ms / 1000 or None
+
 
 def counter_window_ms(key: bytes, item: bytes) -> int | None:
     """Return the `Entry.window_ms` of the counter to which an ordinary item belongs; None if it belongs to none."""
@@ -62,7 +67,7 @@ def counter_window_ms(key: bytes, item: bytes) -> int | None:
 
 def count_of(client: Client, counter: Entry) -> int:
     """Return the present count of a counter."""
-    return client.counter(counter.key, window=counter.window_ms / 1000 or None).value()
+    return client.counter(counter.key, window=counter.window).value()
 
 
 def under_name(
@@ -140,7 +145,7 @@ def delete_entries(client: Client, doomed: Iterable[Entry]) -> int:
             failed = client.delete_many(entry.key for entry in group)
         elif kind is Kind.COUNTER:
             for entry in group:
-                client.sorted_map(key).delete_range(prefix=b"%s%d/" % (MARK, entry.window_ms))
+                client.sorted_map(key).delete_range(prefix=series_prefix(entry.window_ms))
         elif kind in (Kind.ITEM, Kind.ATOMIC_ITEM):
             items = (client if kind is Kind.ITEM else client.atomic).sorted_map(key)
             failed = items.delete_many(entry.item or b"" for entry in group)

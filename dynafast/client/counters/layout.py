@@ -130,7 +130,7 @@ class CounterWindow:
     def __init__(self, series: Series, start: int) -> None:
         self.series, self.start = series, start
         self.expiry = start + 2 * series.length_ms + GRACE_MS if series.length_ms else NEVER
-        self.prefix = b"%s%d/%d/" % (MARK, series.length_ms, start)
+        self.prefix = series_prefix(series.length_ms) + b"%d/" % start
         self.id = series.items.head + self.prefix
 
     @classmethod
@@ -158,6 +158,11 @@ class CounterWindow:
 def era_name(cluster: bytes, number: int) -> str:
     """Return the name of an era: a period in which the time of one cluster has not been set back."""
     return f"{cluster[:4].hex()}.{number}"
+
+
+def series_prefix(length_ms: int) -> bytes:
+    """Return what the names of all items of a counter begin with, whatever their window."""
+    return b"%s%d/" % (MARK, length_ms)
 
 
 def is_later_era(era: str, other: str) -> bool:
