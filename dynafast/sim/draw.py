@@ -45,9 +45,8 @@ VISITORS = 4
 PIPELINE_USERS = 2
 CLIENT_DISTANCES_MS = (10, 40, 100)
 PROBED = frozenset({"sick", "overload"})  # the probes of these faults account for all load and all other faults
-UNBUDGETED = frozenset(
-    {"backup", "corrupt_file", "lose_unsent"}
-)  # they can lose the only copy of a key without history
+# These faults can lose the only copy of a key without a history.
+UNBUDGETED = frozenset({"backup", "corrupt_file", "lose_unsent"})
 AIMED_ONE_IN = 2  # of the seeds that draw faults
 AIMED_SHARE = 0.2  # of all steps; most of those never occur in a run
 UNREPAIRED_ONE_IN = 3

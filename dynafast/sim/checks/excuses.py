@@ -24,6 +24,7 @@ from dynafast.protocol import Op
 from dynafast.sim.checks.atomic import AtomicHistory
 from dynafast.sim.checks.clocks import NEVER, offset_of
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
+from dynafast.sim.checks.holdings import covers
 from dynafast.sim.checks.losses import ACKNOWLEDGED, SILENT, Cause, Loss
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_before, unreplaced
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -265,7 +266,7 @@ def for_lost_seat(sim: SimulatedCluster, key: bytes, since_ns: int) -> Excuse | 
 def for_lost_record(sim: SimulatedCluster, host: Host, key: bytes, dots: list[Dot]) -> Excuse | None:
     """Excuse that a machine lacks some versions of a key, if a fault has taken those from its disk."""
     losses = [loss for loss in sim.losses.get(stored_as(key), ()) if loss.host == host.name]
-    had = [loss for loss in losses if all(loss.had.get(actor, 0) >= counter for actor, counter in dots)]
+    had = [loss for loss in losses if covers(loss.had, dots)]
     return _for_any(loss for loss in had if loss.cause in (Cause.DISK, Cause.RESTORE))
 
 

@@ -30,6 +30,15 @@ DOWN_NS = 20 * SECOND  # how long a restarting region may be down, which is long
 APART_NS = 8 * SECOND  # how long it then serves alone, at least
 
 
+def _links(inside: list[Host], outside: list[Host]) -> list[tuple[str, str]]:
+    """Return the pairs of places by which bytes leave a region."""
+    return [(one.name, other.name) for one in inside for other in outside]
+
+
+def _both_ways(pairs: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    return pairs + [(other, one) for one, other in pairs]
+
+
 def _a_region(sim: SimulatedCluster, rng: Random) -> tuple[list[Host], list[Host]]:
     """Return the machines of some region, and all others."""
     region = a_host(sim, rng).region
@@ -42,12 +51,12 @@ def _a_region(sim: SimulatedCluster, rng: Random) -> tuple[list[Host], list[Host
 def cut_region(sim: SimulatedCluster, rng: Random) -> str:
     """Cut a region off from the others, now and then only in one direction. Its clients keep working."""
     inside, outside = _a_region(sim, rng)
-    pairs = [(one.name, other.name) for one in inside for other in outside]
+    pairs = _links(inside, outside)
     if rng.random() < WITHOUT_A_KEEPER:
-        _cut_until_a_keeper_dies(sim, rng, pairs + [pair[::-1] for pair in pairs])
+        _cut_until_a_keeper_dies(sim, rng, _both_ways(pairs))
         return f"{inside[0].zone} until a node with hints dies"
     is_one_way = rng.random() < ONE_WAY
-    block(sim, rng, pairs if is_one_way else pairs + [pair[::-1] for pair in pairs])
+    block(sim, rng, pairs if is_one_way else _both_ways(pairs))
     return f"{inside[0].zone}{' one way' * is_one_way}"
 
 
@@ -106,7 +115,7 @@ def lose_unsent(sim: SimulatedCluster, rng: Random) -> str:
     inside, outside = _a_region(sim, rng)
     assume(not sim.changing and not sim.procedures and not sim.excused[Excuse.LOST_REGION.label])
     assume(all(host.awake for host in sim.hosts) and sim.begin_change(*inside))
-    pairs = [(one.name, other.name) for one in inside for other in outside]
+    pairs = _links(inside, outside)
     for pair in pairs:
         sim.network.block(*pair)
 
@@ -184,8 +193,8 @@ def restart_region(sim: SimulatedCluster, rng: Random) -> str:
             host.kill()
         sim.heal_later(down_ns + rng.randrange(SECOND), partial(sim.restart, host))
     if is_apart:
-        pairs = [(one.name, other.name) for one in inside for other in outside]
-        block(sim, rng, pairs + [pair[::-1] for pair in pairs], more_ns=down_ns + APART_NS)
+        pairs = _links(inside, outside)
+        block(sim, rng, _both_ways(pairs), more_ns=down_ns + APART_NS)
     return f"{inside[0].zone} after {down_ns // MS} ms{', cut off' * is_apart}"
 
 
