@@ -2,6 +2,7 @@
 
 import gc
 import signal
+import sys
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -20,6 +21,14 @@ signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 # By default, the collector spends much of a run on walking the modules and tests, which stay until the end anyway.
 gc.set_threshold(5_000)
+
+
+@pytest.fixture(autouse=True)
+def _reset_logging():
+    """A command that a test runs in this process sets up the log. Later tests must not depend on that."""
+    yield
+    if "structlog" in sys.modules:
+        sys.modules["structlog"].reset_defaults()
 
 
 def pytest_collection_finish():

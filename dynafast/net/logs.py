@@ -2,11 +2,26 @@
 
 import logging
 import sys
+from typing import TextIO, cast
 
 import structlog
 
 from dynafast.errors import without_tokens
 from dynafast.log_queue import queue_stderr
+
+
+class _CurrentStderr:
+    """Writes to whatever `sys.stderr` is now.
+
+    Loggers outlive the command that has set them up. A program that runs a command under `contextlib.redirect_stderr`
+    may close that stream afterwards.
+    """
+
+    def write(self, text: str) -> None:
+        sys.stderr.write(text)
+
+    def flush(self) -> None:
+        sys.stderr.flush()
 
 
 def configure_logging() -> None:
@@ -29,6 +44,6 @@ def configure_logging() -> None:
             lambda _logger, _level, line: without_tokens(str(line)),
         ],
         wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
-        logger_factory=structlog.WriteLoggerFactory(file=sys.stderr),
+        logger_factory=structlog.WriteLoggerFactory(file=cast(TextIO, _CurrentStderr())),
         cache_logger_on_first_use=True,
     )

@@ -2,8 +2,6 @@
 
 from pathlib import Path
 
-import pytest
-
 from dynafast.cli.main import Exit
 from dynafast.security.authority import Authority
 from dynafast.testing import Cluster
@@ -17,11 +15,6 @@ def serve_error(tmp_path: Path, *words: str) -> str:
     with running(["serve", "--data", str(tmp_path / "data"), *words], {}, tmp_path / "log") as process:
         assert process.wait(DEADLINE_S) == Exit.USAGE
     return (tmp_path / "log").read_text()
-
-
-@pytest.fixture(autouse=True)
-def _keep_logging(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynafast.net.creation.configure_logging", lambda: None)
 
 
 def test_init_keeps_the_cluster_settings_and_runs_once(run: Command, tmp_path: Path) -> None:

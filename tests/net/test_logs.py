@@ -164,3 +164,21 @@ def test_status_counts_the_lines_that_a_node_has_lost(tmp_path: Path) -> None:
         node.wait(PATIENCE_S)
     with open("/dev/full", "wb") as full, serving(*words, stderr=full.fileno()) as (_, at), Client([at]) as client:
         eventually(lambda: client.status()["log_lines_lost"] > 0, "the line store.opened is counted")
+
+
+def test_the_log_outlives_a_redirected_stderr() -> None:
+    program = """
+import contextlib, io, structlog
+from dynafast.net.logs import configure_logging
+log = structlog.get_logger()
+with io.StringIO() as redirected, contextlib.redirect_stderr(redirected):
+    configure_logging()
+    log.info("first")
+    assert "event=first" in redirected.getvalue()
+log.info("second")
+"""
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, timeout=PATIENCE_S, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    assert "event=second" in done.stderr
