@@ -84,6 +84,7 @@ lint: build $(VENV)/lint
 	$(BIN)/mypy
 	PYTHONPATH=. $(BIN)/stubtest dynafast._ext bench._ext --allowlist tests/stubtest.allow
 	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint --max-line-length 120 $(filter-out %.pyi $(shell cat tests/cython-lint.allow),$(SOURCES) $(BENCH_SOURCES))
+	$(BIN)/python -m pytest --quiet --suite lint
 
 # The blocking client, from the asynchronous one.
 client: $(VENV)/lint

@@ -37,7 +37,11 @@ def pytest_collection_finish():
 
 
 def pytest_addoption(parser):
-    parser.addoption("--suite", choices=["quick", "slow"], help="only the tests of `make test`, or only the others")
+    parser.addoption(
+        "--suite",
+        choices=["lint", "quick", "slow"],
+        help="only the tests of `make lint`, `make test` or `make test-slow`",
+    )
 
 
 def pytest_configure(config):
@@ -46,7 +50,9 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """The quick suite does not even import the slow files, which need more packages."""
+    """The other suites do not even import the slow files, which need more packages."""
+    if config.option.suite == "lint" and not suites.is_lint(collection_path):
+        return True
     if config.option.suite == "quick" and not suites.has_quick_tests(collection_path):
         return True
     return None

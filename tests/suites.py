@@ -1,9 +1,12 @@
-"""Which tests `make test` runs. `make test-slow` runs all others, so no test can be left out of both."""
+"""Which tests `make lint` and `make test` run. `make test-slow` runs all others, so no test can be left out."""
 
 from functools import cache
 from pathlib import Path
 
 TESTS = Path(__file__).parent
+
+# These read the source instead of running it.
+LINT = ["test_fault_points.py", "test_layers.py", "test_names.py"]
 
 # These need no system packages. Their tests are quick unless they have one of `SLOW_MARKS`.
 QUICK = [
@@ -22,6 +25,12 @@ def has_quick_tests(path):
     return any(path.is_relative_to(TESTS / name) or (TESTS / name).is_relative_to(path) for name in QUICK)
 
 
+def is_lint(path):
+    return any(path == TESTS / name for name in LINT)
+
+
 def suite_of(item):
+    if is_lint(item.path):
+        return "lint"
     marks = {mark.name for mark in item.iter_markers()}
     return "quick" if has_quick_tests(item.path) and marks.isdisjoint(SLOW_MARKS) else "slow"

@@ -1,4 +1,4 @@
-"""The Makefile where a checkout is not as it should be, and where the workflow of a release calls it."""
+"""The Makefile where a checkout is not as it should be, the stages of CI, and the workflows that call them."""
 
 import os
 import shutil
@@ -41,3 +41,37 @@ def test_the_workflow_builds_wheels_by_the_command_that_people_use() -> None:
     assert program == "make"
     done = _make("-C", ROOT, "--dry-run", *words)
     assert "packaging/wheels.py" in done.stdout, done.stderr
+
+
+def _ci(checkout: Path, *stages: str) -> tuple[subprocess.CompletedProcess[str], list[str]]:
+    """Run `.ci/run` with programs that only note their calls, and return those too."""
+    shutil.copytree(ROOT / ".ci", checkout / ".ci")
+    log = checkout / "log"
+    log.touch()
+    for program in ("bin/make", ".venv/bin/python", ".venv/bin/dynafast"):
+        _program(checkout / program, f'echo "${{0##*/}} $*" >> "{log}"')
+    for installer in ("apt-get", "micromamba", "sudo"):
+        _program(checkout / "bin" / installer, "exit 0")
+    environment = {"PATH": f"{checkout}/bin:{os.environ['PATH']}", "HOME": str(checkout)}
+    done = subprocess.run([checkout / ".ci/run", *stages], env=environment, capture_output=True, text=True, check=False)
+    return done, log.read_text().splitlines()
+
+
+def test_the_stages_of_the_workflow_add_up_to_the_whole_of_ci(tmp_path: Path) -> None:
+    workflow = yaml.safe_load((ROOT / ".github" / "workflows" / "ci.yml").read_text())
+    side_by_side = []
+    for stage in workflow["jobs"]["stage"]["strategy"]["matrix"]["stage"]:
+        done, calls = _ci(tmp_path / stage, stage)
+        assert done.returncode == 0, done.stderr
+        side_by_side += calls
+    done, whole = _ci(tmp_path / "whole")
+    assert done.returncode == 0, done.stderr
+    assert side_by_side == whole
+    assert "make test" in whole
+    assert whole[-1] == "make test-slow"
+
+
+def test_an_unknown_stage_is_refused_before_anything_runs(tmp_path: Path) -> None:
+    done, calls = _ci(tmp_path, "lint", "fast")
+    assert (done.returncode, calls) == (2, [])
+    assert "no stage 'fast': name one of demo lint simulator quick slow" in done.stderr
