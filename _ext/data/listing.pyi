@@ -12,7 +12,7 @@ def compare_rows(
     tables: list[dict[bytes, tuple[int, bool]]], last: bytes | None, atomic: bool, values: bool
 ) -> tuple[list[bytes], list[bytes]]: ...
 def live_keys(
-    page: list[tuple[bytes, bytes | CorruptRecordError]], prefix: bytes, now: int, *, has_items: bool
+    page: list[tuple[bytes, bytes | CorruptRecordError]], prefix: bytes, now: int, *, data_format: int
 ) -> tuple[list[bytes], int]: ...
 
 @final

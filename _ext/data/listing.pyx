@@ -4,6 +4,7 @@ A row is ``(digest of the record, whether the record has a value)``. May not: as
 """
 
 from dynafast.errors import CorruptRecordError
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.storage.interface import SCAN_SIZE
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
@@ -57,15 +58,16 @@ def read_rows(list page not None, tuple prefixes not None, uint64_t now):
     return rows, size, atomic_size
 
 
-def live_keys(list page not None, bytes prefix not None, uint64_t now, *, bint has_items):
+def live_keys(list page not None, bytes prefix not None, uint64_t now, *, int data_format):
     """Return ``(keys, size)`` of what `Records.stored` has returned, for a scan that has no rows to compare.
 
     The keys are those that begin with *prefix*, have a value at the timestamp *now*, and are neither atomic nor, if
-    the data format *has_items*, items. The size is the bytes of all records, as `SCAN_SIZE` counts them.
+    *data_format* has them, items. The size is the bytes of all records, as `SCAN_SIZE` counts them.
 
     Raises:
         CorruptRecordError: a record cannot be read.
     """
+    cdef bint has_items = data_format >= ITEMS_FORMAT
     cdef list keys = []
     cdef Py_ssize_t size = 0
     cdef Record record = Record()

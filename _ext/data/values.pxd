@@ -25,5 +25,5 @@ cdef class Value:
 
 
 cdef Value value_of(bytes data, int64_t end, int64_t now, bint collection)
-cdef object apply(Value value, list operation, bint upgraded)
+cdef object apply(Value value, list operation)
 cdef bint is_blind(list operation) except -1

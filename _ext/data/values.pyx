@@ -9,7 +9,7 @@ May not: know nodes, or read a clock.
 """
 
 from dynafast.errors import RefusedError, without_tokens
-from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
+from dynafast.limits import COLLECTION_MAX, ITEMS_FORMAT, MEMBERS_MAX_COUNT, OLDEST_FORMAT, VALUE_MAX
 
 from libc.stdint cimport int64_t
 
@@ -27,6 +27,7 @@ cdef enum:
     FEW_MEMBERS = 10                # for more, decoding a collection once is cheaper than scanning it for each
 
 cdef int64_t _END_MAX = 2**48 - 2   # the latest expiry, in Unix milliseconds: a timestamp has 48 bits for them
+cdef int _OLDEST_FORMAT = OLDEST_FORMAT
 cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
 cdef str _TOO_MUCH = f"-ERR the commands on one key may read and write {<int>WORK_MAX} bytes at most: nothing was done"
 cdef bytes _EMPTY_ARRAY = b"\x80"
@@ -207,34 +208,35 @@ cdef Value value_of(bytes data, int64_t end, int64_t now, bint collection):
 cdef class _Handler:
     cdef object function
     cdef Py_ssize_t least, most     # words of the operation
-    cdef bint new_format
+    cdef bint uses_collections
 
 
 cdef dict _HANDLERS = {}
 
 
-def register(bytes name not None, function, Py_ssize_t arity, *, bint new_format):
+def register(bytes name not None, function, Py_ssize_t arity, *, bint uses_collections):
     """Let operations with a name call ``function(value, arguments)``.
 
-    *arity* is their number of words; negative: at least that many. *new_format*: they work on collections.
+    *arity* is their number of words; negative: at least that many.
     """
     cdef _Handler handler = _Handler()
-    handler.function, handler.new_format = function, new_format
+    handler.function = function
+    handler.uses_collections = uses_collections
     handler.least, handler.most = abs(arity), arity if arity > 0 else 2**31 - 1
     _HANDLERS[name] = handler
 
 
-def check_collections(Py_ssize_t count, *, bint upgraded):
+def check_collections(Py_ssize_t count, *, int data_format):
     """Refuse a command on collections before the format switch, or with *count* words too many. Raises CommandError."""
-    if not upgraded:
+    if data_format < ITEMS_FORMAT:
         raise needs_upgrade("hashes, sets, sorted sets and lists")
     if count > WORDS_LIMIT:
         raise UnsupportedError(f"a command may have at most {<int>WORDS_LIMIT} words")
 
 
-def run_one(Value value not None, list operation not None, *, bint upgraded):
+def run_one(Value value not None, list operation not None, *, int data_format):
     """Run one operation, which may come from any client of the native protocol, and return its reply."""
-    return apply(value, operation, upgraded)
+    return _apply_with(_handler_of(operation[0]), value, operation, data_format)
 
 
 cdef inline _Handler _handler_of(bytes name):
@@ -242,17 +244,17 @@ cdef inline _Handler _handler_of(bytes name):
     return _HANDLERS.get(name.upper()) if found is None else found
 
 
-cdef object apply(Value value, list operation, bint upgraded):
-    """See `run_one`."""
-    return _apply_with(_handler_of(operation[0]), value, operation, upgraded)
+cdef object apply(Value value, list operation):
+    """Run one operation on the value of a last-write-wins key, which cannot be a collection in any format."""
+    return _apply_with(_handler_of(operation[0]), value, operation, _OLDEST_FORMAT)
 
 
-cdef object _apply_with(_Handler handler, Value value, list operation, bint upgraded):
+cdef object _apply_with(_Handler handler, Value value, list operation, int data_format):
     if handler is None or not handler.least <= len(operation) <= handler.most:
         return f"-ERR wrong arguments for '{shown(operation[0]).lower()}' command"
     try:
-        if handler.new_format:
-            check_collections(len(operation), upgraded=upgraded)
+        if handler.uses_collections:
+            check_collections(len(operation), data_format=data_format)
             value.work += ITEM_COST * len(operation)
         reply = handler.function(value, operation[1:])
     except CommandError as error:
@@ -276,25 +278,27 @@ cdef class Executor:
 
     Args:
         epoch: returns the GC epoch.
-        upgraded: returns whether the cluster has enabled collections.
+        data_format: returns the node's stored format. A peer that relays a command may have enabled it already.
     """
 
-    cdef object epoch, upgraded
+    cdef object epoch, data_format
 
-    def __init__(self, *, epoch, upgraded):
-        self.epoch, self.upgraded = epoch, upgraded
+    def __init__(self, *, epoch, data_format):
+        self.epoch = epoch
+        self.data_format = data_format
 
     def run(self, Register held not None, int64_t now, list operations not None):
         """Return the new state of the key, or None if it was not written, and the replies: none if WATCH has failed."""
         cdef Value value = value_of(held.value, <int64_t>time_to_ms(held.end), now, held.collection)
         cdef list replies = [], operation
         cdef _Handler handler
-        cdef bint upgraded
+        cdef int data_format
         for operation in operations:
             handler = _handler_of(operation[0])
             if handler is not None or operation[0] != STILL_MISSING:
-                upgraded = handler is not None and handler.new_format and self.upgraded()
-                replies.append(_apply_with(handler, value, operation, upgraded))
+                # Only commands on collections depend on the format, so the others save this call.
+                data_format = self.data_format() if handler is not None and handler.uses_collections else _OLDEST_FORMAT
+                replies.append(_apply_with(handler, value, operation, data_format))
             elif self._is_untouched(held, operation):
                 replies.append("OK")
             else:

@@ -25,10 +25,8 @@ class Coordinator(Handler):
     draining: bool
     starting: bool
     reserves_prefix: bool
-    new_format: bool
-    has_items: bool
-    has_ranks: bool
-    ranks_once: bool
+    stored_format: int
+    enabled_format: int
     certain_until_ns: int
     write_guard: Callable[[Connection, int], bool] | None
     def __init__(

@@ -52,6 +52,9 @@ from dynafast._ext.request.retry cimport Inquiry
 from dynafast._ext.request.routing cimport HANDOVER_MS, PutRelay, Router
 from dynafast._ext.request.slices cimport Span, on_slice
 from dynafast._ext.request.table cimport (
+    ITEMS_FORMAT,
+    RANK_ONCE_FORMAT,
+    RANKS_FORMAT,
     RETRY_AFTER_MS,
     SCANNING,
     Backlog,
@@ -179,8 +182,8 @@ cdef class Coordinator(RequestTable):
         write.position = position_in(self, key)
         write.partition = self.view.locate(write.position)
         write.options.deadline_ns = deadline_of(self.now_ns, options.timeout_ms)
-        write.options.touch = options.touch and self.has_ranks
-        if options.only and self.ranks_once:
+        write.options.touch = options.touch and self.enabled_format >= RANKS_FORMAT
+        if options.only and self.enabled_format >= RANK_ONCE_FORMAT:
             write.patient_until_ns = self.now_ns + min(<int64_t>HANDOVER_MS, options.timeout_ms // 2) * 1_000_000
         if self.clock.is_future(options.sent):
             if injected("ttl-from-future"): return self.begin_put(write)
@@ -189,7 +192,7 @@ cdef class Coordinator(RequestTable):
                 return 0
             write.options.sent = 0          # its retries are refused, so a node may stamp it
             write.options.rank = 0          # a relay must not pass on the lead of such a time
-        if self.ranks_once and not self.writer.stamps.admits(write):
+        if self.enabled_format >= RANK_ONCE_FORMAT and not self.writer.stamps.admits(write):
             return 0
         return self.begin_put(write)
 
@@ -197,7 +200,7 @@ cdef class Coordinator(RequestTable):
         cdef Put put
         if self.writer.router.sends_away(write):
             return 1
-        put = <Put>(Put.__new__(Put) if self.ranks_once else Format4Put.__new__(Format4Put))
+        put = <Put>(Put.__new__(Put) if self.enabled_format >= RANK_ONCE_FORMAT else Format4Put.__new__(Format4Put))
         return put.begin(self.writer, write)
 
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
@@ -206,10 +209,10 @@ cdef class Coordinator(RequestTable):
             return 0
         if self.write_guard is not None and change.name and self.write_guard(conn, id):
             return 0
-        if key.startswith(_RESERVED) and not (self.new_format and key.startswith(_DATABASES)):
+        if key.startswith(_RESERVED) and not (self.stored_format >= ITEMS_FORMAT and key.startswith(_DATABASES)):
             if not _takes_reserved(self, conn, id, key, change.action != READ and change.action != DELETE):
                 return 0
-            if self.has_items and change.action == RUN:
+            if self.enabled_format >= ITEMS_FORMAT and change.action == RUN:
                 conn.fail(id, "bad-request", "Redis commands do not work on items")
                 return 0
         change.deadline_ns = deadline_of(self.now_ns, change.timeout_ms or DEFAULT_TIMEOUT_MS)
@@ -246,7 +249,7 @@ cdef class Coordinator(RequestTable):
         _sample(self, conn, span.key, atomic=False, writes=False)
         if not self._takes(conn, id):
             return
-        if not self.has_items:
+        if self.enabled_format < ITEMS_FORMAT:
             conn.fail(id, "bad-request", _NO_ITEMS)
             return
         query.proposer, query.span, query.need, query.fields = self.proposer, span, need, fields
@@ -309,7 +312,7 @@ cdef class Coordinator(RequestTable):
         return 0
 
     cdef bint may_be_split(self) noexcept:
-        if not self.has_ranks:
+        if self.enabled_format < RANKS_FORMAT:
             return False
         for peer in self.view.peers:
             if not (<Peer>peer).reachable():
@@ -609,7 +612,7 @@ cdef bint _takes_reserved(Coordinator coordinator, Connection conn, uint64_t id,
     *creates*: the request may store a value. Before the switch, that would leave an item where nobody finds it later.
     """
     cdef bint item = name_offset(<const uint8_t *>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)) != 0
-    if item and coordinator.has_items:
+    if item and coordinator.enabled_format >= ITEMS_FORMAT:
         if PyBytes_GET_SIZE(key) <= _ITEM_KEY_MAX:
             return True
         conn.fail(id, "too-large", f"key and item must have at most {_ITEM_KEY_MAX} bytes together, as encoded")

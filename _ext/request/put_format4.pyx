@@ -31,7 +31,7 @@ from dynafast._ext.request.dots cimport as_replaced, check_only, check_remembere
 from dynafast._ext.request.put cimport PROCEED, RAISED, Put, Step
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.stamps cimport lag_of
-from dynafast._ext.request.table cimport Operation, RequestTable
+from dynafast._ext.request.table cimport RANKS_FORMAT, Operation, RequestTable
 from dynafast._ext.wire.connection cimport Options
 
 cdef enum:                          # what a record tells of a write; the higher value counts
@@ -78,7 +78,9 @@ cdef class Format4Put(Put):
         if not options.overwrite:
             check_remembered(known, options)
             return None
-        if not forgets(known, options.sent) or (self.table.has_ranks and floor_of(known).stamp < options.sent):
+        if not forgets(known, options.sent):
+            return None
+        if self.table.enabled_format >= RANKS_FORMAT and floor_of(known).stamp < options.sent:
             return None                     # whatever had replaced this overwrite would have its rank as a floor
         return as_replaced(&self.version, known, options)   # even if it took effect, later writes have replaced it
 
@@ -103,9 +105,9 @@ cdef class Format4Put(Put):
         cdef Version *version = &self.version
         cdef const Options *options = &self.write.options
         cdef uint64_t rank, floor = max(floor_of(held).stamp, floor_of(seen).stamp)
-        cdef uint64_t lag = lag_of(self.table.clock) if self.table.has_ranks else 0
+        cdef uint64_t lag = lag_of(self.table.clock) if self.table.enabled_format >= RANKS_FORMAT else 0
         cdef Py_ssize_t i
-        if options.overwrite and self.table.has_ranks:
+        if options.overwrite and self.table.enabled_format >= RANKS_FORMAT:
             version.rank = version.floor = max(min(options.sent or version.time, version.time) + lag, floor + 1)
             return 0
         rank = max(version.time + lag, floor + 2)   # a late overwrite may take floor + 1

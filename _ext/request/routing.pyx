@@ -42,7 +42,15 @@ from dynafast._ext.request.relay cimport (
     silent_last,
 )
 from dynafast._ext.request.retry cimport later_put
-from dynafast._ext.request.table cimport ID_SIZE, REMOVING, WRITING, Deferred, RequestTable, log_if_slow
+from dynafast._ext.request.table cimport (
+    ID_SIZE,
+    RANK_ONCE_FORMAT,
+    REMOVING,
+    WRITING,
+    Deferred,
+    RequestTable,
+    log_if_slow,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.request.write cimport WriteRequest, size_of
 from dynafast._ext.wire.connection cimport ERROR, LARGE, PEER, PUT, WRITTEN, Options
@@ -69,7 +77,7 @@ cdef class Router:
             if not refuses_second_hop(write.conn, write.id):
                 self.relay(write, None)
             return True
-        if not table.ranks_once or options.touch:
+        if table.enabled_format < RANK_ONCE_FORMAT or options.touch:
             return False
         if not (options.overwrite or options.only) and self.homes.home(write.partition) in self.homes.distant:
             return False
@@ -224,7 +232,7 @@ cdef class PutRelay(Forward):
 
     cdef bint retry(self) except -1:
         """After an unknown outcome, try each other replica once, under the same write id and the same stamp."""
-        if self.write.options.sent or not self.table.ranks_once:
+        if self.write.options.sent or self.table.enabled_format < RANK_ONCE_FORMAT:
             return False
         if not self.is_retry:
             self.is_retry = True
@@ -241,7 +249,9 @@ cdef class PutRelay(Forward):
 
     cdef int fell_silent(self, Peer who) except -1:
         """Have the write retried at another replica, by this node or by its client. An update waits for its home."""
-        if self.write.options.only or not self.table.ranks_once or (self.is_retry and not self.left):
+        if self.write.options.only or self.table.enabled_format < RANK_ONCE_FORMAT:
+            return 0
+        if self.is_retry and not self.left:
             return 0
         return self.gone(who)
 
@@ -267,7 +277,7 @@ cdef bint is_relayed_by_a_replica(RequestTable table, WriteRequest write) except
     cdef Peer peer
     for peer in <tuple>table.local_view.holders[write.partition]:
         if peer.id == write.conn.peer:
-            return table.ranks_once and not (peer.full or peer.slow)
+            return table.enabled_format >= RANK_ONCE_FORMAT and not (peer.full or peer.slow)
     return False
 
 
@@ -290,7 +300,8 @@ cdef int _needed(PutRelay relay) noexcept:
 
 cdef list _other_replicas(RequestTable table, WriteRequest write):
     """Return the replicas to ask, the best last. From format 5 on, that is the key's home."""
-    cdef list replicas = by_speed(table.local_view.holders[write.partition], write.options.only or table.ranks_once)
+    cdef bint in_order = write.options.only or table.enabled_format >= RANK_ONCE_FORMAT
+    cdef list replicas = by_speed(table.local_view.holders[write.partition], in_order)
     if table.me in replicas:
         replicas.remove(table.me)
     return replicas if write.options.only else silent_last(replicas)

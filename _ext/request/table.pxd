@@ -153,6 +153,12 @@ cdef class Stats:
 
 # ---- table.pyx
 
+cdef enum:                          # see `dynafast.limits`
+    ITEMS_FORMAT = 3
+    RANKS_FORMAT = 4
+    RANK_ONCE_FORMAT = 5
+
+
 cdef class RequestTable
 
 
@@ -177,9 +183,8 @@ cdef class RequestTable(Handler):
     cdef bint group
     cdef public bint draining       # the node is shutting down, and takes no new requests
     cdef public bint starting       # the node does not know yet whether its folder is up to date, and takes none either
-    cdef public bint new_format     # the store has format 3, in which keys with `RESERVED_PREFIX` have a meaning
-    cdef public bint has_ranks      # all members have format 4, in which overwrites have ranks and touches are in place
-    cdef public bint ranks_once     # all members have format 5, in which a write never moves to another rank
+    cdef public int stored_format   # the data format in which this node reads its keys
+    cdef public int enabled_format  # the data format that all members can read, and in which this node writes
     cdef Pending pending
     cdef GroupCommit commits
     cdef Backlog backlog
@@ -216,7 +221,7 @@ cdef bytes locate_key(RequestTable table, bytes prefix, const uint8_t *key, Py_s
 
 cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:
     """Return the position of a key. Format 2 has no items: there, a key that looks like one is a user's own."""
-    return position_of(key) if table.new_format else hash_bytes(key, 0)
+    return position_of(key) if table.stored_format >= ITEMS_FORMAT else hash_bytes(key, 0)
 
 
 cdef inline int log_if_slow(NodeOperation request, Connection client, int64_t arrived_ns, str error) except -1:

@@ -1,6 +1,7 @@
 """What the requests of one node share: its settings, its view, the time, and the queues in which they wait."""
 
 from dynafast.errors import CorruptRecordError, HintsFullError, StoreBusyError
+import dynafast.limits as limits
 
 cimport cython
 
@@ -13,6 +14,10 @@ include "table_pending.pxi"         # operations in flight, and their timers
 include "table_commit.pxi"          # group commit
 include "table_backlog.pxi"         # operations that wait for the disk
 include "table_stats.pxi"           # latencies and errors
+
+assert ITEMS_FORMAT == limits.ITEMS_FORMAT, "The C constant must agree with limits.py."
+assert RANKS_FORMAT == limits.RANKS_FORMAT, "The C constant must agree with limits.py."
+assert RANK_ONCE_FORMAT == limits.RANK_ONCE_FORMAT, "The C constant must agree with limits.py."
 
 
 cdef class NodeOperation(Operation):
@@ -147,10 +152,12 @@ cdef bytes locate_key(RequestTable table, bytes prefix, const uint8_t *key, Py_s
     cdef Py_ssize_t total = PyBytes_GET_SIZE(prefix) + size
     cdef bytes result = PyBytes_FromStringAndSize(NULL, 8 + total)
     cdef uint8_t *whole = <uint8_t *>PyBytes_AS_STRING(result) + 8
+    cdef uint64_t position
     if total > size:
         memcpy(whole, PyBytes_AS_STRING(prefix), total - size)
     memcpy(whole + total - size, key, size)
-    store_be(whole - 8, position_at(whole, total) if table.new_format else hash_raw(whole, total, 0), 8)
+    position = position_at(whole, total) if table.stored_format >= ITEMS_FORMAT else hash_raw(whole, total, 0)
+    store_be(whole - 8, position, 8)
     return result
 
 

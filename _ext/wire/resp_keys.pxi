@@ -146,7 +146,7 @@ cdef Hold _send_value(RespConnection conn, uint64_t id, KeyRequest request, Valu
 cdef Value _run_operations(RespConnection conn, KeyRequest request, bytes data, uint64_t expiry):
     """Run the operations on the value of a last-write-wins key, and keep their replies."""
     cdef Value value = value_of(data, time_to_ms(expiry), time_to_ms(conn.handler.timestamp()), False)
-    request.replies = [apply(value, operation, False) for operation in request.operations]
+    request.replies = [apply(value, operation) for operation in request.operations]
     return value
 
 

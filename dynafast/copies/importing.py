@@ -15,7 +15,7 @@ from dynafast.client.calls import Call
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.counters import ImportedCounters
 from dynafast.copies.formats import lines, typed
-from dynafast.copies.formats.rows import ITEMS_FORMAT, TextRow, Warnings, check
+from dynafast.copies.formats.rows import TextRow, Warnings, check
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Table
 from dynafast.copies.jobs import Job, of_target, target_core
@@ -26,6 +26,7 @@ from dynafast.copies.states import State, stored_prefixes, table_of, table_row
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.errors import BadRequestError, DynafastError, ExportFileError
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.wording import count_text
 
 

@@ -18,7 +18,6 @@ from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.scan import RING_SIZE, states_in, unread_error
 from dynafast.client.results import GetResult, Version
 from dynafast.copies.archive import AFTER_A_GAP, Row
-from dynafast.copies.formats.rows import ITEMS_FORMAT
 from dynafast.copies.jobs import Job, of_source
 from dynafast.copies.pipeline import ATTEMPTS_COUNT, Page
 from dynafast.copies.states import exported_key
@@ -32,6 +31,7 @@ from dynafast.errors import (
     RequestError,
     UnavailableError,
 )
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, FEED_KEYS_MAX, Op, cursor_at, cursor_parts, partition_at
 
 Place = tuple[int, bytes]  # a partition, and an object key in it

@@ -14,7 +14,6 @@ from typing import Any
 from dynafast._ext.keys import item_key, split_item
 from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call
-from dynafast.copies.formats.rows import ITEMS_FORMAT
 from dynafast.copies.jobs import Job, of_target
 from dynafast.copies.operations import perform
 from dynafast.copies.pipeline import Meter, Page, Pages, copy
@@ -32,6 +31,7 @@ from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.integrity import MALFORMED
 from dynafast.dynamodb.tables.schema import Definition, Sized
 from dynafast.errors import BadRequestError, DynafastError, ExportFileError
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.wording import count_text
 
 BATCH_COUNT = 128  # items that are written together

@@ -168,7 +168,7 @@ class Node:
             group=group,
             clock=clock,
             commands=Executor(
-                epoch=lambda: self.cluster.replica.epoch, upgraded=lambda: self.coordinator.new_format
+                epoch=lambda: self.cluster.replica.epoch, data_format=lambda: self.coordinator.stored_format
             ).run,
         )
         self.runner = BackgroundRunner(

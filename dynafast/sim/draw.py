@@ -17,7 +17,7 @@ from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast.core.feed.log import FeedLimits
 from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
-from dynafast.limits import REPLICAS_MAX_COUNT, SEATS_MAX_COUNT, TIMEOUT_MAX_MS
+from dynafast.limits import ITEMS_FORMAT, NEWEST_FORMAT, REPLICAS_MAX_COUNT, SEATS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.sync_interval import INTERVAL_BYTES
 from dynafast.sim.faults import clock_faults, domains, failures, files, interruptions, operators, restarts, sickness
 from dynafast.sim.faults import regions as region_faults
@@ -25,10 +25,9 @@ from dynafast.sim.faults.aimed import STEPS
 from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, GROUPS, Frequency
 from dynafast.sim.features import draws
 from dynafast.sim.machines.world import World
-from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
+from dynafast.sim.options import Habits, Options
 from dynafast.sim.profiles import PROFILES, Profile
 from dynafast.sim.registry import HAS_GATEWAY
-from dynafast.storage.interface import NEW_FORMAT
 
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
@@ -255,7 +254,7 @@ def _sharpen(rng: Random, options: Options) -> None:
 
 def _add_regions(rng: Random, options: Options, count: int, *, draws_faults: bool) -> None:
     """Give the cluster of a run so many regions."""
-    options.regions, options.format, options.distance_ms = count, NEW_FORMAT, rng.choice(REGION_DISTANCES_MS)
+    options.regions, options.format, options.distance_ms = count, NEWEST_FORMAT, rng.choice(REGION_DISTANCES_MS)
     options.replicas = min(options.replicas, SEATS_MAX_COUNT // count)
     options.r, options.w = min(options.r, options.replicas), min(options.w, options.replicas)
     if draws_faults:
@@ -269,7 +268,7 @@ def _add_regions(rng: Random, options: Options, count: int, *, draws_faults: boo
 def _draw_format(rng: Random, options: Options) -> int:
     """Return the format with which the cluster is created."""
     if rng.randrange(SWITCH_ONE_IN):
-        return NEW_FORMAT
+        return NEWEST_FORMAT
     # Gateways, probes, batch jobs and hot keys use items or Redis databases from the start, which format 2 refuses.
     needs_items = "dynamodb" in options.workloads or options.hot_users or options.weights.keys() & {"sick", "overload"}
     return max(rng.choice(EARLIER_FORMATS), ITEMS_FORMAT if needs_items else 0)

@@ -19,6 +19,7 @@ from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.errors import StoreError
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import Op, Status
 from dynafast.sim import features
 from dynafast.sim.checks import derived, excuses, invariants, waiting
@@ -52,7 +53,6 @@ from dynafast.sim.workloads.programs import Task
 from dynafast.sim.workloads.redis_users import RedisUsers
 from dynafast.sim.workloads.upgrade import Upgrader
 from dynafast.sim.workloads.visitors import Visitors
-from dynafast.storage.interface import NEW_FORMAT
 
 SETUP_NS = 60 * SECOND  # how long each join may take at the beginning, and then all nodes to come to rest
 SAFETY_NS = 60 * SECOND  # the phase ends then, even if clients have not done all their operations
@@ -191,7 +191,7 @@ class Simulation(SimulatedCluster):
         RegionWatch(self).watch()
         if not self.options.workloads:  # those account for every key
             AvailabilityWatch(self).watch()
-        if self.format < NEW_FORMAT:
+        if self.format < NEWEST_FORMAT:
             self._switch = Upgrader(self)
         with nullcontext() if self.options.repairs else without_repair():
             self._work()

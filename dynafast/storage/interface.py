@@ -18,7 +18,6 @@ SCAN_SIZE = 256 * 1024  # bytes of values after which a scan returns early, sinc
 SCAN_COUNT_MAX = 1 << 20  # `Store.scan_limit` on a fast disk
 POSITION_SIZE = 8  # bytes at the start of an object key
 FORMAT_KEY = b"store.format"  # in the family META; see `dynafast.storage.opening`
-NEW_FORMAT = 5  # the core raises a store up to this format: see `dynafast.core.formats.stages`
 READ_MAX = 64  # keys of one `get_many`; all their values are in memory at once
 
 

@@ -4,12 +4,8 @@ Both stores use these functions when they are opened and closed. The functions n
 """
 
 from dynafast.errors import StoreFormatError
-from dynafast.storage.interface import FORMAT_KEY, NEW_FORMAT, Batch, Family, Store
-
-# Version of keys, checksums and column families; all later versions can read this entry of META. A release with a new
-# format must read the old one too, and write it until the operator switches on the new one: see
-# docs/operations/upgrade.md.
-FORMAT = 2
+from dynafast.limits import NEWEST_FORMAT, OLDEST_FORMAT
+from dynafast.storage.interface import FORMAT_KEY, Batch, Family, Store
 
 BOOT_KEY = b"store.boot"
 CLEAN_KEY = b"store.clean"
@@ -31,10 +27,11 @@ def begin(store: Store) -> tuple[int, bool]:
                 "data without a format version: this is not a dynafast store; choose another directory"
             )
         boot, was_clean = 1, True
-    elif found not in [b"%d" % known for known in range(FORMAT, NEW_FORMAT + 1)]:
+    elif found not in [b"%d" % known for known in range(OLDEST_FORMAT, NEWEST_FORMAT + 1)]:
         raise StoreFormatError(
             f"the store has format version {found.decode('ascii', 'replace')}, but this release supports "
-            f"versions {FORMAT} to {NEW_FORMAT}: use the release that wrote it, or replace the node (serve --replace)"
+            f"versions {OLDEST_FORMAT} to {NEWEST_FORMAT}: use the release that wrote it, "
+            "or replace the node (serve --replace)"
         )
     else:
         last = store.read(Family.META, BOOT_KEY)
@@ -42,7 +39,7 @@ def begin(store: Store) -> tuple[int, bool]:
             raise StoreFormatError("the store has no boot counter: replace the node (serve --replace)")
         boot, was_clean = int(last) + 1, store.read(Family.META, CLEAN_KEY) is not None
     batch = Batch()
-    batch.put(Family.META, FORMAT_KEY, found or b"%d" % FORMAT)
+    batch.put(Family.META, FORMAT_KEY, found or b"%d" % OLDEST_FORMAT)
     batch.put(Family.META, BOOT_KEY, b"%d" % boot)
     batch.delete(Family.META, CLEAN_KEY)
     store.write(batch)

@@ -11,7 +11,7 @@ from dynafast._ext.keys import item_key, position_of
 from dynafast.access import Level
 from dynafast.core.formats.stages import FormatStage
 from dynafast.core.formats.switch import FormatSwitch
-from dynafast.limits import ITEM_KEY_MAX
+from dynafast.limits import ITEM_KEY_MAX, ITEMS_FORMAT
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op
 from dynafast.storage.interface import Family, object_key
 from tests.core.access import Issued, code, encrypted, made
@@ -252,4 +252,4 @@ def test_a_node_that_has_missed_the_rounds_of_the_switch_follows_its_peers() -> 
     first = cluster.members[0]
     first.node.runner.component(FormatSwitch)._advance(FormatStage.ENABLED)
     cluster.pump(first)
-    assert all(member.node.coordinator.has_items for member in cluster.members)
+    assert all(member.node.coordinator.enabled_format == ITEMS_FORMAT for member in cluster.members)

@@ -10,9 +10,10 @@ from dynafast.releases import RELEASES, UNLISTED_OPS, ops_of
 from tests.upgrade.releases import ROOT
 
 
-def source(commit, path):
+def source(commit, *paths):
+    """Return the text of those of *paths* that a commit has."""
     shown = subprocess.run(
-        ["git", "-c", "safe.directory=*", "-C", ROOT, "show", f"{commit}:{path}"],
+        ["git", "-c", "safe.directory=*", "-C", ROOT, "grep", "-h", "", commit, "--", *paths],
         capture_output=True,
         text=True,
         check=False,
@@ -28,8 +29,8 @@ def test_a_row_has_the_operations_and_the_format_of_its_commit(name):
     table = source(commit, "dynafast/protocol.py").split("\nclass Op(")[1].split("\nclass ")[0]
     numbers = {op: int(number) for op, number in re.findall(r"(?m)^    ([A-Z_]+) = (\d+)", table)}
     assert numbers == {op.name: op.value for op in ops_of(name)}
-    storage = source(commit, "dynafast/storage/interface.py") + source(commit, "dynafast/storage/opening.py")
-    assert max(map(int, re.findall(r"(?m)^(?:NEW_)?FORMAT = (\d+)", storage))) == store_format
+    storage = source(commit, "dynafast/limits.py", "dynafast/storage/interface.py", "dynafast/storage/opening.py")
+    assert max(map(int, re.findall(r"(?m)^\w*FORMAT = (\d+)", storage))) == store_format
 
 
 def test_branches_ask_only_for_operations_that_some_release_lacks():

@@ -12,9 +12,8 @@ from dynafast._ext.client.messages import Request
 from dynafast.client.calls.base import BaseCalls, Step
 from dynafast.client.results import GetResult
 from dynafast.errors import DynafastError, UnavailableError
+from dynafast.limits import RANKS_FORMAT
 from dynafast.protocol import Op
-
-RANKS_FORMAT = 4  # the data format from which an overwrite hides the values that it has not seen
 
 # These are flags in the receipt of a get (docs/reference/protocol.md). Only `miss_in` interprets them.
 MAY_BE_SPLIT = 16

@@ -11,7 +11,6 @@ from dynafast.copies.states import State, exported_state
 from dynafast.errors import BadRequestError, DynafastError
 from dynafast.limits import KEY_MAX, VALUE_MAX
 
-ITEMS_FORMAT = 3  # the first data format that has items
 WARNINGS_MAX = 10  # shown of each kind; the rest are counted
 EXCERPT_MAX = 60  # characters of the user's text in a message
 NAMES_MAX = 20  # columns or fields in a message

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from dynafast._ext.clock import from_ms, to_seconds
 from dynafast._ext.data.values import END_MAX
 from dynafast.client.calls import Call, batches
-from dynafast.copies.formats.rows import ITEMS_FORMAT, version_of
+from dynafast.copies.formats.rows import version_of
 from dynafast.copies.jobs import Job, of_target, target_core
 from dynafast.copies.pipeline import Meter, Page, Pages, copy
 from dynafast.copies.redis.source import RedisSource
@@ -15,6 +15,7 @@ from dynafast.copies.redis.values import RedisEntry, Skipped
 from dynafast.copies.sink import FAILURES_MAX, ClusterSink, States
 from dynafast.copies.states import State
 from dynafast.errors import DynafastError
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.protocol import ATOMIC_PREFIX, database_prefix
 
 WRITERS_COUNT = 8  # enough pages for the time that the next part of the scan takes to read

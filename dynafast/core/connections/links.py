@@ -23,7 +23,7 @@ from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.join import hello
 from dynafast.errors import AccessDeniedError, BadRequestError, OverloadedError, PeerProtocolError, RefusedError
-from dynafast.limits import WIRE_VERSION
+from dynafast.limits import RANK_ONCE_FORMAT, WIRE_VERSION
 from dynafast.protocol import Op, Status, is_uint
 from dynafast.releases import UNLISTED_OPS
 
@@ -201,6 +201,7 @@ class Links:
             self._runner.progress.watch(connection)
             self._inbound.setdefault(fields["node"], []).append(connection)
             self._arrived[fields["node"]] = None
+        takes_leads = fields["role"] == "client" and self._runner.requests.enabled_format >= RANK_ONCE_FORMAT
         return {
             "version": WIRE_VERSION,
             "role": "node",
@@ -212,7 +213,7 @@ class Links:
             **({"opens_regions": True} if facts.regions and fields["role"] == "peer" else {}),
             **self._format_switch.told(),
             "ops": [op.value for op in Op],
-            **({"leads": True} if fields["role"] == "client" and self._runner.requests.ranks_once else {}),
+            **({"leads": True} if takes_leads else {}),
             **self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }
 

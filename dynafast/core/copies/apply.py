@@ -46,6 +46,7 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
 
 REQUESTS_MAX = 16  # requests that a node leads at once
@@ -142,7 +143,7 @@ class Applier(RequestHandler):
                 raise BadRequestError(f"all states of FENCE must have the flag {KEEPS_VALUE}, and none of APPLY")
             plain = row.key.removeprefix(ATOMIC_PREFIX)
             is_reserved = plain.startswith(RESERVED_PREFIX)
-            if (is_reserved or row.flags & IS_COLLECTION) and not self.runner.requests.has_items:
+            if (is_reserved or row.flags & IS_COLLECTION) and self.runner.requests.enabled_format < ITEMS_FORMAT:
                 raise BadRequestError(f"{row.key!r} needs the new data format: run dynafast upgrade")
             if is_reserved and not split_item(row.key) and not row.key.startswith(ATOMIC_PREFIX + DATABASE_PREFIX):
                 raise BadRequestError(f"{row.key!r} is a reserved key")

@@ -98,7 +98,7 @@ class RowBatch:
         return _loads(asks)
 
     def _new_record(self, one: _AppliedKey) -> Record:
-        marks = next_marks(self._writer.time, one.seen, ranks_once=self._requests.ranks_once)
+        marks = next_marks(self._writer.time, one.seen, data_format=self._requests.enabled_format)
         return apply_state.new_record(self._writer, one.row, one.seen.merge(one.covered), marks)
 
     def heard(self, peer: Peer, keys: list[_AppliedKey], results: Any, /) -> bool:  # noqa: D102

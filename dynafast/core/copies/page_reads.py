@@ -138,8 +138,8 @@ class PageReads(RequestHandler):
 
     def _select(self, prefix: object, cursor: object, token_prefix: bytes | None) -> Selection:
         options = {"prefix": prefix, "cursor": cursor, "atomic": True, "items": True}
-        new_format = self.runner.requests.new_format
-        return select(options, self.cluster.facts, token_prefix=token_prefix, new_format=new_format)
+        data_format = self.runner.requests.stored_format
+        return select(options, self.cluster.facts, token_prefix=token_prefix, data_format=data_format)
 
     # ---- any seat
 

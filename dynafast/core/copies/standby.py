@@ -20,6 +20,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, RefusedError, StoreError
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.protocol import Op
 from dynafast.standby import ClusterRole, Phase
 from dynafast.storage.interface import Batch, Family
@@ -223,7 +224,7 @@ class Standby(BackgroundTask):
             if peer.link is not None and not self.cluster.knows(peer, Op.STANDBY):
                 message = f"node {peer.name} runs a release that cannot be a standby: upgrade all nodes first"
                 raise RefusedError(message, {"name": peer.name}, code="version-mismatch")
-        if not self.runner.requests.has_items:
+        if self.runner.requests.enabled_format < ITEMS_FORMAT:
             raise RefusedError("a standby needs the new data format: run dynafast upgrade", code="version-mismatch")
 
     def _is_majority(self, nodes: frozenset[bytes]) -> bool:

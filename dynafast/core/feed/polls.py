@@ -20,7 +20,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.log import FeedLog
 from dynafast.core.requests.rights import listed_prefixes, narrowed, stored_prefixes
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, StoreError
-from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
+from dynafast.limits import ITEMS_FORMAT, KEY_MAX, TIMEOUT_MAX_MS
 from dynafast.protocol import ATOMIC_PREFIX, LOG_START, RESERVED_PREFIX, Op, is_uint
 
 POLLS_MAX = 1024  # at once
@@ -115,7 +115,8 @@ class FeedPolls(BackgroundTask):
 
         Do not keep them: they depend on the data format, which can change while a poll waits.
         """
-        return listed_prefixes(prefix) if self.runner.requests.new_format else stored_prefixes(prefix)
+        has_items = self.runner.requests.stored_format >= ITEMS_FORMAT
+        return listed_prefixes(prefix) if has_items else stored_prefixes(prefix)
 
     def _poll(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """FEED [prefix, position or null, wait]."""

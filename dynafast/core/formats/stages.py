@@ -3,6 +3,9 @@
 Format 3 adds collections. It also adds items and Redis databases, whose keys begin with `RESERVED_PREFIX`. Format 4
 adds the ranks of overwrites and touches to records. Format 5 adds versions that are ranked once, whose floors have
 names. A release that knows only an earlier format would misread them.
+
+To learn whether a feature is available, compare the coordinator's ``enabled_format`` with one of the formats in
+`dynafast.limits`. Its ``stored_format`` decides how keys are read, since a peer may have enabled that one already.
 """
 
 from enum import IntEnum

@@ -16,8 +16,8 @@ from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandle
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.stages import FormatStage, load_stage, save_stage
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
+from dynafast.limits import ITEMS_FORMAT, NEWEST_FORMAT
 from dynafast.protocol import Op, is_uint
-from dynafast.storage.interface import NEW_FORMAT
 
 RESPONSE_MS = 3000
 # What a client can ask for -> the steps that all members then take, in order.
@@ -46,12 +46,7 @@ Done = Callable[[FormatStage | None, DynafastError | None], None]
 
 
 class FormatSwitch(RequestHandler):
-    """Handles UPGRADE, and keeps nodes of earlier releases out of a cluster that has switched.
-
-    Attributes:
-        reserved: whether this node refuses keys with the reserved prefix.
-        enabled: whether the clients of this node may use what format 3 adds.
-    """
+    """Handles UPGRADE, and keeps nodes of earlier releases out of a cluster that has switched."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -59,12 +54,10 @@ class FormatSwitch(RequestHandler):
 
     def _enter(self, stage: FormatStage) -> None:
         self.stage = stage
-        self.reserved, self.enabled = stage >= FormatStage.RESERVED, stage >= FormatStage.ENABLED
-        self.runner.requests.reserves_prefix = self.reserved
-        self.runner.requests.new_format = stage >= FormatStage.RAISED
-        self.runner.requests.has_items = self.enabled
-        self.runner.requests.has_ranks = stage >= FormatStage.ENABLED_4
-        self.runner.requests.ranks_once = stage >= FormatStage.ENABLED_5
+        requests = self.runner.requests
+        requests.reserves_prefix = stage >= FormatStage.RESERVED
+        requests.stored_format = stage.stored
+        requests.enabled_format = stage.enabled
 
     def ops(self) -> Ops:
         """See `Component`."""
@@ -76,7 +69,7 @@ class FormatSwitch(RequestHandler):
 
     def told(self) -> dict[str, object]:
         """Return the fields of this node's HELLOs: the newest format that it knows, and its stage."""
-        return {"formats": NEW_FORMAT, "stage": int(self.stage)}
+        return {"formats": NEWEST_FORMAT, "stage": int(self.stage)}
 
     def check_peer(self, hello: Mapping[Any, Any]) -> None:
         """Check the HELLO of a node of this cluster, and follow it if it has switched. Raises RefusedError."""
@@ -98,8 +91,9 @@ class FormatSwitch(RequestHandler):
         """Switch because a peer has. Its requests may be about items, whose positions depend on the format."""
         try:
             self._advance(stage)
-        except StoreError as error:  # the next HELLO tries again
-            self.runner.requests.new_format = True
+        except StoreError as error:
+            # The next HELLO tries again. Until then, this node must at least find the items where its peers put them.
+            self.runner.requests.stored_format = max(self.stage.stored, ITEMS_FORMAT)
             self.runner.trace("store.refused", what="data format", error=str(error))
 
     def _advance(self, stage: FormatStage) -> None:

@@ -15,9 +15,9 @@ from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_cl
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage, save_stage
 from dynafast.errors import PeerProtocolError, RefusedError
-from dynafast.limits import WIRE_VERSION
+from dynafast.limits import NEWEST_FORMAT, WIRE_VERSION
 from dynafast.protocol import HASH_NAME, Op, Status, error_for, is_uint
-from dynafast.storage.interface import NEW_FORMAT, Store
+from dynafast.storage.interface import Store
 
 
 def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, object]:
@@ -35,7 +35,7 @@ def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, o
         "node": own.id,
         "to": to,
         "name": own.name,
-        "formats": NEW_FORMAT,
+        "formats": NEWEST_FORMAT,
         "ops": [op.value for op in Op],
         **own.start.to_wire(),
     }

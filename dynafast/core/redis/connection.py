@@ -21,6 +21,7 @@ from dynafast.core.redis.table import (
     command,
 )
 from dynafast.errors import AccessDeniedError
+from dynafast.limits import ITEMS_FORMAT
 
 REDIS_VERSION = "7.0.0"  # clients may expect the commands of this version, as far as they are supported
 NAME_MAX = 256
@@ -61,7 +62,7 @@ def select(session: Session, args: Words) -> Reply:
             else ": this port has databases 0 and 1; the port of 'dynafast serve --redis' has 16"
         )
         raise CommandError(f"DB index is out of range{others}")
-    if number and session.all_atomic and not session.node.upgrade.enabled:
+    if number and session.all_atomic and session.node.data_format < ITEMS_FORMAT:
         raise needs_upgrade("databases other than 0")
     session.select(number)
     return "OK"

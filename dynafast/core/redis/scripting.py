@@ -146,7 +146,7 @@ def run_script(session: Session, call: Call, value: Value) -> Steps:
             return error.reply
     state = value.data, value.collection, value.end
     changed, reply = yield Run(
-        source, call.keys, call.arguments, *state, call.mode, node.upgrade.enabled, node.runner.random64()
+        source, call.keys, call.arguments, *state, call.mode, node.data_format, node.runner.random64()
     )
     if changed is not None:
         value.replace(*changed)
@@ -178,7 +178,7 @@ def run_with_scripts(session: Session, part: Part, work: list[Words | Call]) -> 
             if isinstance(item, Call):
                 replies.append((yield from run_script(session, item, value)))
             else:
-                replies.append(run_one(value, item, upgraded=session.node.upgrade.enabled))
+                replies.append(run_one(value, item, data_format=session.node.data_format))
         if not value.written and part.version is None:
             return replies
         [done] = yield [Part(part.key, part.commands + _writing(value), reads=False, version=version)]

@@ -20,7 +20,6 @@ from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.access import CHECK_MS, Access
 from dynafast.core.connections.closures import Closures, Limit
-from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
@@ -33,7 +32,18 @@ from dynafast.core.redis.session import Services, Session
 from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.core.redis.steps import ListKeys, Plan, Run, Survey, Turn
 from dynafast.core.redis.surveys import Surveys
-from dynafast.core.redis.table import COMMANDS, LWW, NEW_FORMAT, NO_AUTH, PATTERNS, SUBSCRIBED, WRITE, Kind, Words, find
+from dynafast.core.redis.table import (
+    COMMANDS,
+    LWW,
+    NEEDS_FORMAT_3,
+    NO_AUTH,
+    PATTERNS,
+    SUBSCRIBED,
+    WRITE,
+    Kind,
+    Words,
+    find,
+)
 from dynafast.core.redis.transactions import enqueue
 from dynafast.core.redis.turns import Turns
 from dynafast.errors import AccessDeniedError, OverloadedError, RequestError
@@ -76,7 +86,6 @@ class Redis:
             channels=runner.component(Channels),
             census=Census(cluster, runner),
             failover=Failover(cluster, runner.component(HealthMonitor)),
-            upgrade=runner.component(FormatSwitch),
             settings=settings,
             scripts=runner.component(ScriptCache),
             surveys=Surveys(cluster, runner),
@@ -158,8 +167,8 @@ class Redis:
             raise CommandError(f"Can't execute '{row.name.decode().lower()}': {allowed}")
         if not flags & LWW and not connection.atomic:
             raise needs_atomic(f"'{row.name.decode().lower()}'")
-        if flags & NEW_FORMAT:
-            check(row, words, upgraded=self._node.upgrade.enabled)
+        if flags & NEEDS_FORMAT_3:
+            check(row, words, data_format=self._node.data_format)
         if connection.in_multi and kind is not _CONTROL and row.name != b"QUIT":
             return enqueue(session, row, words)
         if kind is _KEY:

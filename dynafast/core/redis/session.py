@@ -10,7 +10,6 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.access import Access
-from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.failover import Failover
@@ -38,7 +37,6 @@ class Services:
     channels: Channels
     census: Census
     failover: Failover
-    upgrade: FormatSwitch
     settings: Mapping[str, object]
     scripts: ScriptCache
     surveys: Surveys
@@ -46,6 +44,11 @@ class Services:
     accepted: int = 0
     finished: int = 0
     started_ns: int = 0
+
+    @property
+    def data_format(self) -> int:
+        """The enabled format, which decides what clients may use."""
+        return self.runner.requests.enabled_format
 
 
 class Watch(NamedTuple):
@@ -139,7 +142,7 @@ class Session:
             raise UnsupportedError(f"the key must have 1 to {most} bytes")
         if self.prefix:
             return self.prefix + key
-        if key.startswith(RESERVED_PREFIX) and self.node.upgrade.reserved:
+        if key.startswith(RESERVED_PREFIX) and self.node.runner.requests.reserves_prefix:
             raise UnsupportedError(f"keys that begin with {RESERVED_PREFIX.hex(' ')} are reserved")
         return key
 

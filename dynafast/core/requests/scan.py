@@ -39,6 +39,7 @@ from dynafast.errors import (
     RefusedError,
     UnavailableError,
 )
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.protocol import Op, cursor_at, is_uint
 from dynafast.storage.interface import SCAN_SIZE, partition_range
 
@@ -122,10 +123,11 @@ class Scans(BackgroundTask):
 
         Raises CorruptRecordError: a record is corrupt.
         """
-        prefixes = listed_prefixes(prefix) if self.runner.requests.new_format else stored_prefixes(prefix)
+        has_items = self.runner.requests.stored_format >= ITEMS_FORMAT
+        prefixes = listed_prefixes(prefix) if has_items else stored_prefixes(prefix)
         page = self.cluster.replica.scan(partition, after, count)
         rows, size, atomic_size = read_rows(page, prefixes, self.runner.requests.time)
-        if (hidden := hidden_prefix(prefix)) and self.runner.requests.new_format:
+        if (hidden := hidden_prefix(prefix)) and has_items:
             rows = {key: row for key, row in rows.items() if not key.startswith(hidden, 8)}
         last = page[-1][0] if page else None
         return Listed(last, len(page), rows, atomic_size, dict(page)), size
@@ -137,7 +139,7 @@ class Scans(BackgroundTask):
         with suppress(CorruptRecordError):  # `_read` notes which record needs repair
             page = self.cluster.replica.stored(partition, after + b"\0" if after else start, end, limit)
             requests = self.runner.requests
-            keys, size = live_keys(page, prefix, requests.time, has_items=requests.new_format)
+            keys, size = live_keys(page, prefix, requests.time, data_format=requests.stored_format)
             more = len(page) == limit or size >= SCAN_SIZE
             return Listed(page[-1][0] if more else None, len(page), {}, 0, {}, keys), size
         return self._read(partition, after, prefix, count)
@@ -148,8 +150,8 @@ class Scans(BackgroundTask):
         """SCAN [options] -> {"keys": [...], "cursor": bytes or null, "replicas": R}."""
         if self.cluster.clock.ahead:  # it would leave out every value with a TTL
             raise RefusedError("the saved time of this node is in the future: see dynafast status", code="clock-ahead")
-        new_format = self.runner.requests.new_format
-        wanted = select(fields[0], self.cluster.facts, token_prefix=connection.prefix, new_format=new_format)
+        data_format = self.runner.requests.stored_format
+        wanted = select(fields[0], self.cluster.facts, token_prefix=connection.prefix, data_format=data_format)
         if self._conversations.full or connection.unsent > SIZE_MAX:
             raise OverloadedError("too many scans are in progress", {"retry_after_ms": RETRY_AFTER_MS})
         self._conversations.respond(connection, id, self._page(connection, wanted))

@@ -7,7 +7,7 @@ from dynafast._ext.request.counting import majority, overlapping
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.requests.rights import ITEM_MARKS, item_prefixes, narrowed, narrowed_items, stored_prefixes
 from dynafast.errors import BadRequestError
-from dynafast.limits import KEY_MAX
+from dynafast.limits import ITEMS_FORMAT, KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, cursor_at, cursor_parts, is_uint, partition_at
 
 OPTIONS = ("prefix", "cursor", "values", "r", "atomic", "items")
@@ -69,7 +69,7 @@ class Selection:
         return last[:8] + bytes(head) + (bytes([final - 1]) + b"\xff" * KEY_MAX if final else b"")
 
 
-def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, new_format: bool) -> Selection:
+def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, data_format: int) -> Selection:
     """Return what the options of a SCAN select.
 
     Raises:
@@ -87,7 +87,8 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
     need = _quorum(options, facts, atomic=read, only_atomic=prefix.startswith(ATOMIC_PREFIX))
     if values and prefix.startswith(ATOMIC_PREFIX):
         raise BadRequestError("a scan cannot return the values of atomic keys: read each key")
-    only_items = new_format and prefix.startswith(ITEM_MARKS)
+    has_items = data_format >= ITEMS_FORMAT
+    only_items = has_items and prefix.startswith(ITEM_MARKS)
     if listed and prefix.startswith(ATOMIC_PREFIX) and not prefix.startswith(ITEM_MARKS):
         raise BadRequestError("a scan of atomic keys cannot list items: use the prefix of atomic items")
     if token_prefix is not None:
@@ -102,7 +103,7 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
         read=read,
         need=need,
         bounded=token_prefix is not None,
-        items=items if new_format else None,
+        items=items if has_items else None,
         old_export=old_export,
         start=_place(options.get("cursor"), facts),
     )

@@ -23,6 +23,7 @@ from dynafast.core.health.doubt import FOREVER_NS
 from dynafast.core.node import Node
 from dynafast.core.requests.home_handover import Tenure
 from dynafast.errors import InvariantViolation
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.explore.schedule import REPLICAS, Setup
@@ -30,7 +31,6 @@ from dynafast.sim.explore.wires import Channel, Receiver, Wire
 from dynafast.sim.machines.disk import Disk, bare, record_of
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
-from dynafast.storage.interface import NEW_FORMAT
 
 TICK_NS = 300 * MS  # as for an idle node
 START_NS = 30 * SECOND  # the nodes must serve within this time
@@ -147,7 +147,7 @@ class Cluster:
         pausing: the clients whose calls pause, and until when.
     """
 
-    def __init__(self, nodes: int, data_format: int = NEW_FORMAT, regions: int = 0) -> None:
+    def __init__(self, nodes: int, data_format: int = NEWEST_FORMAT, regions: int = 0) -> None:
         disks, stopped_ns = _founded(nodes, data_format, regions)
         self.now_ns = (stopped_ns // SECOND + 1) * SECOND
         self.random = Random(0)  # noqa: S311 - must be repeatable, not secret

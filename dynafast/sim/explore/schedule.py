@@ -8,8 +8,7 @@ import re
 from typing import Any, NamedTuple, Self
 
 from dynafast.errors import ConfigError
-from dynafast.sim.options import RANKS_FORMAT
-from dynafast.storage.interface import NEW_FORMAT
+from dynafast.limits import NEWEST_FORMAT, RANKS_FORMAT
 
 REPLICAS = 3
 AHEAD_MS = 7_200_000
@@ -61,7 +60,7 @@ class Setup(NamedTuple):
     @property
     def shape(self) -> tuple[int, int, int]:
         """The number of nodes, the data format and the regions. Trials with the same shape can share a cluster."""
-        return self.nodes, RANKS_FORMAT if self.format4 else NEW_FORMAT, self.regions
+        return self.nodes, RANKS_FORMAT if self.format4 else NEWEST_FORMAT, self.regions
 
     def region_of(self, via: tuple[int, ...]) -> int:
         """Return the region of a client whose ring begins with these nodes."""

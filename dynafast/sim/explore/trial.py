@@ -8,6 +8,7 @@ from dynafast._ext.client.messages import hello
 from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import frame
 from dynafast._ext.keys import item_key
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.checks.history import ViolationError
@@ -33,7 +34,6 @@ from dynafast.sim.explore.wires import discard
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.world import MS, SECOND, US
 from dynafast.sim.registry import injected
-from dynafast.storage.interface import NEW_FORMAT
 
 STEPS_MAX = 20_000
 RECORDS_MAX = 16  # on which the laws are checked: the work grows with the cube of their number
@@ -48,7 +48,7 @@ STALE_READS = 30  # more than a schedule has otherwise
 class Rig:
     """A cluster and its clients. Trials can follow each other on one rig, since each has a key of its own."""
 
-    def __init__(self, nodes: int, data_format: int = NEW_FORMAT, regions: int = 0) -> None:
+    def __init__(self, nodes: int, data_format: int = NEWEST_FORMAT, regions: int = 0) -> None:
         self.cluster = Cluster(nodes, data_format, regions)
         self.keys = (b"key-%d" % number for number in count())
         self.past_writers = [self.cluster.connect("Y", node, discard) for node in range(REPLICAS)]

@@ -9,6 +9,7 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
+from dynafast.limits import ITEMS_FORMAT, RANKS_FORMAT
 from dynafast.protocol import Status, partition_at
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.checks.clocks import ClockWatch
@@ -20,7 +21,7 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import REGIONS, Network
 from dynafast.sim.machines.traffic import Traffic
 from dynafast.sim.machines.world import MS, SECOND, World
-from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Options
+from dynafast.sim.options import Options
 from dynafast.sim.workloads.collections import COMMANDS
 from dynafast.sim.workloads.ranges import key_of
 from dynafast.storage.interface import Family

@@ -20,6 +20,7 @@ from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.feed.polls import FeedPolls
 from dynafast.core.feed.reads import FeedReads
 from dynafast.core.node import BUILD_COUNT
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_at
 from dynafast.sim.draw import AMPLE
 from dynafast.sim.faults.operators import OperatorRequest, told
@@ -27,7 +28,6 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, US
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
 from dynafast.sim.workloads.feed import Follower
-from dynafast.storage.interface import NEW_FORMAT
 
 
 class FeedCluster(ScenarioCluster):
@@ -349,7 +349,7 @@ def upgrade_within_a_poll(cluster: FeedCluster) -> None:
     cluster.wait(1.2)  # the second polls have just begun
     for step in ("reserve", "switch"):
         cluster.ok(cluster.hosts[0], Op.UPGRADE, step, True)
-    cluster.sim.format = NEW_FORMAT
+    cluster.sim.format = NEWEST_FORMAT
     cluster.put(cluster.hosts[0], item, b"value")
     cluster.follower.catch_up()
     cluster.expect(cluster.follower.values(item) == [b"value"], "the item is delivered")

@@ -15,6 +15,7 @@ from dynafast.client.calls.items import Items
 from dynafast.client.calls.scan import Segment
 from dynafast.client.results import GetResult, PutResult, Receipt, Version
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
+from dynafast.limits import ITEMS_FORMAT, RANKS_FORMAT
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses, invariants, judge
@@ -24,7 +25,7 @@ from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, Violat
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Habits
+from dynafast.sim.options import Habits
 from dynafast.sim.workloads.collections import MEMBERS, members_of, transaction
 from dynafast.sim.workloads.programs import Program, Script, Sleep, Task, waits
 from dynafast.sim.workloads.ranges import RangeRead

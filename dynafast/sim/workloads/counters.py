@@ -15,12 +15,12 @@ from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.reading import survey
 from dynafast.client.counters.requests import CounterSteps, Options, View, prepare, put
 from dynafast.errors import DynafastError, WriteUncertainError
+from dynafast.limits import ITEMS_FORMAT
 from dynafast.sim.checks.counters import CounterHistory
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.clock_faults import reset_clock
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.options import ITEMS_FORMAT
 from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep, Task
 
 QUICK = Tuning(

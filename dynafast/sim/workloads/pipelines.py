@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from random import Random
 
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
 from dynafast.sim.workloads.programs import Program, Script, Sleep, Task
 from dynafast.sim.workloads.redis import RedisConnection
-from dynafast.storage.interface import NEW_FORMAT
 
 PAUSE_NS = 400 * MS  # between two pipelines, at most
 LENGTHS = range(2, 7)
@@ -45,7 +45,7 @@ class PipelineUsers:
         sim = self._sim
         while sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
-            if sim.format == NEW_FORMAT and not sim.is_lull:
+            if sim.format == NEWEST_FORMAT and not sim.is_lull:
                 yield from self._send(b"%s-%d" % (name.encode(), sim.world.now), rng)
 
     def _send(self, key: bytes, rng: Random) -> Script[None]:

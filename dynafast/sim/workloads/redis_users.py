@@ -2,6 +2,7 @@
 
 from random import Random
 
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.invariants import merged_record
@@ -9,7 +10,6 @@ from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
 from dynafast.sim.workloads.programs import Program, Script, Sleep, Task
 from dynafast.sim.workloads.redis import RedisConnection
-from dynafast.storage.interface import NEW_FORMAT
 
 PAUSE_NS = 1000 * MS  # between two commands, at most
 DELETED = 0.7  # share of the ordinary keys
@@ -41,7 +41,7 @@ class RedisUsers:
         sim = self._sim
         while sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
-            if sim.format == NEW_FORMAT and not sim.is_lull:
+            if sim.format == NEWEST_FORMAT and not sim.is_lull:
                 key = b"%s-%d" % (name.encode(), sim.world.now)
                 yield from rng.choice((self._set_and_delete, self._take_lease))(key, rng)
 

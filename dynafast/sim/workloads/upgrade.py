@@ -2,11 +2,11 @@
 
 from dynafast.client.calls import Call
 from dynafast.core.formats.switch import FormatSwitch
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.workloads.programs import Program
-from dynafast.storage.interface import NEW_FORMAT
 
 POLL_NS = 20 * MS
 RETRY_NS = 200 * MS
@@ -25,10 +25,10 @@ class Upgrader:
 
     def unrest(self) -> str | None:
         """Say why the switch is not complete, or return None."""
-        if self._sim.format < NEW_FORMAT:
+        if self._sim.format < NEWEST_FORMAT:
             return f"the switch of the format has not succeeded: {self._error}"
         for host in self._sim.running:
-            if (enabled := host.node.runner.component(FormatSwitch).stage.enabled) < NEW_FORMAT:
+            if (enabled := host.node.runner.component(FormatSwitch).stage.enabled) < NEWEST_FORMAT:
                 return f"{host.name} still writes format {enabled}"
         return None
 
@@ -48,7 +48,7 @@ class Upgrader:
         self._error = error
         self._world.trace(f"upgrade {error or 'ok'}")
         if error is None:
-            self._sim.format = NEW_FORMAT
+            self._sim.format = NEWEST_FORMAT
             self._sim.outcomes["upgrade amid calls" if self._sim.may_continue() else "upgrade after calls"] += 1
         elif self._sim.options.is_healthy:
             raise ViolationError("healthy-serves", f"without any fault, the switch of the format has failed: {error}")

@@ -12,6 +12,7 @@ from random import Random
 
 from dynafast.client.calls import Call, Defaults
 from dynafast.errors import DynafastError
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.sessions.ids import original_id
 from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session
@@ -21,7 +22,6 @@ from dynafast.sim.checks.markers import check_marker
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
 from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep, Task
-from dynafast.storage.interface import NEW_FORMAT
 
 TABS = 2
 LIFETIME_MS = 86_400_000
@@ -113,7 +113,7 @@ class Visitors:
     def _browse(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
         while self._sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
-            if self._sim.format == NEW_FORMAT and not self._sim.is_lull:
+            if self._sim.format == NEWEST_FORMAT and not self._sim.is_lull:
                 with suppress(DynafastError):
                     yield from self._page(server, visitor, rng)
 
