@@ -397,7 +397,9 @@ cdef class Get(Quorum):
             return self.check_quorum()
         if self.met():
             return self.conclude_alone()
-        return self.ask_all()
+        self.ask_all()
+        # The others may have come under suspicion during the read, and no later event would say so again.
+        return self.check_quorum()
 
     cdef int conclude(self) except -1:
         cdef double slowest = 0

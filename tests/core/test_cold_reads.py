@@ -11,7 +11,7 @@ from tests.core.cold import finish, turn_cold
 from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster
 from tests.core.requests import values
-from tests.core.stories import damage, keys_of, okey, put, record
+from tests.core.stories import damage, holders, keys_of, okey, pause, put, record
 
 CODE = 2  # field of ERROR
 PATIENCE_MS = 50
@@ -36,6 +36,22 @@ def test_a_get_of_a_record_on_the_disk_waits_and_others_go_on() -> None:
     finish(member)
     [answer] = client.answers()
     assert (answer[1], values(answer)) == (900, [b"1"])
+
+
+def test_a_get_does_not_wait_for_a_fallback_that_came_under_suspicion_during_its_read() -> None:
+    cluster = cold_cluster(4, replicas=2, r=1, w=2)
+    replicas = holders(cluster, b"cart")
+    member, fallback = (other for other in cluster.members if other not in replicas)
+    for replica in replicas:
+        cluster.kill(replica)
+    turn_cold(cluster)
+    client = cluster.client(cluster.members.index(member))
+    client.send([Op.GET, 900, b"cart", {"timeout": 30_000}])
+    pause(cluster, fallback)
+    cluster.enter(member)
+    member.node.coordinator.suspect(member.node.cluster.peers[fallback.node.cluster.own.id])
+    finish(member)
+    assert [answer[CODE] for answer in client.answers()] == ["unavailable"]
 
 
 def test_the_records_that_are_being_read_fit_a_bound() -> None:
