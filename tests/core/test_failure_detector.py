@@ -69,6 +69,28 @@ def test_a_paused_node_is_suspected_within_a_second_and_trusted_at_its_first_ans
     assert [name for name, _ in seen(cluster, "peer.suspected")].count(paused.name) == 0, "who was away accuses nobody"
 
 
+def test_a_node_that_was_suspended_keeps_suspecting_a_silent_peer_and_no_other() -> None:
+    cluster = Cluster(3)
+    silent, *others = cluster.members
+    pause(cluster, silent)
+    cluster.run_until(lambda: all(suspects(member) for member in others))
+    cluster.step(60_000 * MS)
+    run_ms(cluster, 2_000)
+    assert seen(cluster, "peer.recovered") == []
+    assert [suspects(member) for member in others] == [{silent.name}] * 2
+
+
+def test_a_heartbeat_that_times_out_in_a_suspension_raises_no_suspicion() -> None:
+    cluster = Cluster(2)
+    near, far = cluster.members
+    cluster.hold(far, near)
+    run_ms(cluster, 400)
+    cluster.step(60_000 * MS)
+    cluster.release(far, near)
+    run_ms(cluster, 2_000)
+    assert seen(cluster, "peer.suspected") == []
+
+
 @pytest.mark.slow
 def test_a_slow_node_is_suspected_once_at_most_and_then_known_to_be_slow() -> None:
     """800 ms for each answer is more than the least patience; it grows with the answers."""

@@ -28,7 +28,7 @@ from dynafast.core.health.hint_reports import HintReports
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
-from dynafast.errors import DynafastError
+from dynafast.errors import DynafastError, NotReachedError
 from dynafast.protocol import Op, is_uint
 
 # How often to look at each peer, and how often to send it a heartbeat. With many peers the period is the second number
@@ -56,12 +56,13 @@ MUTE = "it accepts connections, but does not respond"
 class PeerWatch:
     """How quickly one peer usually responds, and whether it owes a response."""
 
-    __slots__ = ("congested", "look_ns", "mean_ns", "peer", "sent_ns", "spread_ns", "stalled", "waits")
+    __slots__ = ("congested", "look_ns", "mean_ns", "owes", "peer", "sent_ns", "spread_ns", "stalled", "waits")
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
         self.waits = False  # whether a heartbeat is in flight
-        self.sent_ns = 0  # when the last heartbeat was sent
+        self.owes = False  # the same, or the last one has timed out because this node was paused
+        self.sent_ns = 0  # when the last heartbeat was sent, or the first of those that the peer owes
         self.look_ns = 0  # when to look at the peer next
         self.mean_ns = self.spread_ns = 0  # of the times that the peer took to respond, averaged as in TCP
         self.congested = False  # whether a long message has held up the heartbeat in flight
@@ -72,8 +73,8 @@ class PeerWatch:
         return min(PATIENCE_MAX_NS, max(PATIENCE_MIN_NS, 2 * self.mean_ns + 8 * self.spread_ns))
 
     def silence_ns(self, now_ns: int) -> int:
-        """Return for how long the peer has been silent while a heartbeat is in flight; 0 if none is."""
-        return now_ns - max(self.sent_ns, self.peer.heard_ns) if self.waits else 0
+        """Return for how long the peer has been silent while it owes a response; 0 if it owes none."""
+        return now_ns - max(self.sent_ns, self.peer.heard_ns) if self.owes else 0
 
     def record_response(self, took_ns: int) -> None:
         """Learn from a response that took *took_ns*."""
@@ -122,7 +123,7 @@ class FailureDetector(BackgroundTask):
         pause = now_ns - self._ticked_ns
         if pause > PAUSE_NS:
             for watch in self._watches.values():
-                watch.sent_ns += pause if watch.waits else 0  # while this node was away, no response could reach it
+                watch.sent_ns += pause if watch.owes else 0  # while this node was away, no response could reach it
         self._ticked_ns = now_ns
         if self._dialled:
             self._hang_up(now_ns)
@@ -138,7 +139,9 @@ class FailureDetector(BackgroundTask):
             watch.look_ns = now_ns + look_ns
             self._queue.append(watch)
             self._judge(watch, now_ns)
-            if not watch.waits and (now_ns - watch.sent_ns >= ping_ns or outliers.was_late(watch.peer.id)):
+            if watch.waits:
+                continue
+            if watch.owes or now_ns - watch.sent_ns >= ping_ns or outliers.was_late(watch.peer.id):
                 self._send(watch, now_ns)
 
     def round_trip_ns(self, peer: Peer) -> int:
@@ -193,11 +196,14 @@ class FailureDetector(BackgroundTask):
             peer.link.close()
 
     def _send(self, watch: PeerWatch, now_ns: int) -> None:
-        watch.waits, watch.sent_ns = True, now_ns
+        if not watch.owes:
+            watch.sent_ns = now_ns
+        watch.waits = watch.owes = True
         requested_ns = now_ns  # `sent_ns` moves if this node is paused
 
         def done(result: Any, error: DynafastError | None) -> None:
             watch.waits = False
+            watch.owes = isinstance(error, NotReachedError)
             was_congested, watch.congested = watch.congested, False
             if self._watches.get(watch.peer.id) is not watch or error is not None or not isinstance(result, dict):
                 return
