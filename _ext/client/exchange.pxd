@@ -104,6 +104,8 @@ cdef class Exchange(Steps):
     cdef object failure             # of the last try
     cdef object unknown             # the failure of the first try whose outcome is unknown
     cdef double unavailable_since   # since when nodes have lacked the quorum; 0: they have not
+    cdef public bint has_second_try
+    cdef public bint is_second_try
     cdef bint sloppy_range          # the request is a RANGE that may become a SLOPPY_RANGE
     cdef bint may_degrade
     cdef Degradation degradation    # once a node has refused a request that may degrade

@@ -35,6 +35,8 @@ class Steps(Wait, Generic[_R]):
 
 @final
 class Exchange(Steps[_A]):
+    has_second_try: bool
+    is_second_try: bool
     def __init__(
         self,
         core: Core,

@@ -7,6 +7,7 @@ the write by its write id, and it takes effect once (docs/reference/protocol.md,
 
 No request waits for the other side of a split that the nodes have noticed. It leaves a node that is silent and that its
 peers suspect. And it ends once the nodes within reach have lacked its quorum for `QUORUM_WAIT_S`, even as uncertain.
+That limit applies only while they report members that are cut off. So a retry outlasts a restart, or a full disk.
 
 An `Exchange` has three parts: a `Choice` picks the nodes, a `Race` hedges the request, and a `Degradation` lowers the
 quorums that no node can reach.
@@ -131,6 +132,11 @@ cdef class Exchange(Steps):
         effect: whether the request changes something. If so, after an unknown outcome only a success is conclusive.
         only: the address of the only node to ask; None: all nodes may be asked.
         sloppy_range: whether fallbacks may take part in this RANGE, once no replica can serve it without them.
+
+    Attributes:
+        has_second_try: if the outcome stays unknown, the caller sends a new write, which needs fewer replicas than a
+            retry. So `QUORUM_WAIT_S` applies even without a split.
+        is_second_try: this is such a new write. It waits for its quorum for as long as a retry does.
 
     Raises:
         WriteUncertainError: the request changes something, and its outcome is unknown.
@@ -460,11 +466,11 @@ cdef class Exchange(Steps):
     cdef double pause_s(self) except? -1:
         """Return the seconds to pause before all nodes are asked again; negative: give up."""
         cdef object failure = self.failure
-        cdef bint passing = self.unknown is not None
+        cdef bint passing = self.unknown is not None or self.is_second_try
         cdef double pause_s, until = self.deadline
         if failure is None or self.core.closed:
             return -1
-        if self.unavailable_since and is_unavailable(failure):
+        if self.unavailable_since and is_unavailable(failure) and (self.has_second_try or "cut_off" in failure.details):
             until = min(until, self.unavailable_since + QUORUM_WAIT_S)
         if isinstance(failure, NotReachedError):
             passing = passing or self.choice.rounds < UNREACHED_ROUNDS - 1

@@ -380,6 +380,8 @@ cdef class Connection(MemoryAccount):
 
     cdef int refuse(self, uint64_t id, object code, object message, object details) except -1:
         cdef Buffer body = Buffer()
+        if code == "unavailable" and (cut_off := self.node.count_cut_off()):
+            details = {**(details or {}), "cut_off": cut_off}
         encode_item(body, [<int>ERROR, id, code, message, details or {}], 0)
         return self.send_in_order(id, body)
 

@@ -52,6 +52,7 @@ from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.connections.links import Links
 from dynafast.core.feed.log import FeedLimits, FeedLog, delete_log
 from dynafast.core.feed.polls import FeedPolls
+from dynafast.core.health.failure_detector import FailureDetector
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.incarnations import Incarnations
@@ -346,6 +347,10 @@ class Node:
         self._links.dial(connection, node)
         return connection
 
+    def dial_is_overdue(self, node: bytes) -> None:
+        """The shell is connecting to *node*, whose host has neither accepted nor refused in time."""
+        self.runner.component(FailureDetector).dial_is_overdue(node)
+
     def stop(self) -> None:
         """Drain the Redis connections, and then take no new requests. Those in flight still get their responses."""
         self.awaits_redis_clients = True
@@ -389,6 +394,10 @@ class Node:
     def progressed(self, connection: Connection) -> None:
         """A peer has received more of a long request."""
         self.runner.progress.flows[connection.peer.id].moved_ns = self.coordinator.now_ns
+
+    def count_cut_off(self) -> int:
+        """Return how many members may be on the other side of a split."""
+        return self.runner.component(FailureDetector).count_cut_off()
 
     def lost_framing(self, connection: Connection) -> None:
         """The length of a message is beyond the limits. The connection closes by itself."""

@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 
 from dynafast.backoff import Backoff
+from dynafast.core.health.failure_detector import PATIENCE_MIN_NS
 from dynafast.core.membership.join_server import AWAY_NS
 
 REDIAL_NS = Backoff(50_000_000, 1_000_000_000)
@@ -22,7 +23,7 @@ class RedialPolicy:
 
     def __init__(self, uniform: Callable[[float, float], float]) -> None:
         self._uniform = uniform
-        self._in_flight: set[bytes] = set()
+        self._in_flight: dict[bytes, int] = {}  # peer -> since when
         self._pauses: dict[bytes, tuple[int, int]] = {}  # peer -> (not before, in nanoseconds; retries so far)
         self._reasons: dict[bytes, deque[str]] = {}  # peer -> why the last dials have failed
 
@@ -38,12 +39,16 @@ class RedialPolicy:
             for peer, address in wanted.items()
             if peer not in self._in_flight and self._pauses.get(peer, (0, 0))[0] <= now_ns
         ]
-        self._in_flight.update(peer for peer, _ in due)
+        self._in_flight.update((peer, now_ns) for peer, _ in due)
         return due
+
+    def overdue(self, now_ns: int) -> list[bytes]:
+        """Return the peers whose dial has been in flight for longer than a host within reach takes to respond."""
+        return [peer for peer, since_ns in self._in_flight.items() if now_ns - since_ns > PATIENCE_MIN_NS]
 
     def connected(self, peer: bytes) -> None:
         """The peer has accepted the connection."""
-        self._in_flight.discard(peer)
+        self._in_flight.pop(peer, None)
         self._pauses.pop(peer, None)
         self._reasons.pop(peer, None)
 
@@ -61,6 +66,6 @@ class RedialPolicy:
 
     def failed(self, peer: bytes, now_ns: int) -> None:
         """The peer was not reached: back off before the next try."""
-        self._in_flight.discard(peer)
+        self._in_flight.pop(peer, None)
         _, retries = self._pauses.get(peer, (0, 0))
         self._pauses[peer] = (now_ns + int(REDIAL_NS.pause(retries) * self._uniform(0.5, 1.0)), retries + 1)

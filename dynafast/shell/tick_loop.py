@@ -58,6 +58,8 @@ class TickLoop:
         self._pump()
         for peer in self._node.arrived():
             self.dialler.arrived(peer)
+        for peer in self.dialler.overdue(now_ns):
+            self._node.dial_is_overdue(peer)
         for peer, address in self.dialler.due(self._node.wanted(), now_ns):
             self._dial(peer, address)
         if self._interval is not None and self._interval.due(self._node.unsynced_bytes, now_ns):

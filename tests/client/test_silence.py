@@ -123,9 +123,12 @@ def test_an_update_leaves_its_node_only_once_the_other_nodes_suspect_it(world):
     assert took_s(world, lambda: world.update(lambda _: b"w", b"new")) < 0.01
 
 
+SPLIT = Fail("unavailable", {"cut_off": 2})
+
+
 def lack_quorum(world, *numbers):
     for number in numbers:
-        world[number].rule = lambda item: Fail("unavailable") if item[0] in (GET, PUT, CHANGE) else None
+        world[number].rule = lambda item: SPLIT if item[0] in (GET, PUT, CHANGE) else None
 
 
 @pytest.mark.parametrize(
@@ -141,14 +144,14 @@ def test_a_call_ends_soon_after_the_nodes_have_noticed_a_split(world, call, erro
     assert 0.8 < world.now - started < 2.8
 
 
-@pytest.mark.parametrize(("code", "seconds"), [("unavailable", 0.5), ("starting", 3), ("no-seat", 3)])
-def test_a_retry_outlasts_a_moment_without_a_quorum_and_nodes_that_ask_it_to_wait(world, code, seconds):
+@pytest.mark.parametrize(
+    ("refusal", "seconds"), [(SPLIT, 0.5), (Fail("unavailable"), 3), (Fail("starting"), 3), (Fail("no-seat"), 3)]
+)
+def test_a_retry_outlasts_a_short_split_and_any_other_outage(world, refusal, seconds):
     twists = [Twist.CLOSE]
     until = world.now + seconds
     for node in world.nodes.values():
-        node.rule = lambda item: (
-            (twists.pop() if twists else Fail(code)) if item[0] == PUT and world.now < until else None
-        )
+        node.rule = lambda item: (twists.pop() if twists else refusal) if item[0] == PUT and world.now < until else None
     assert took_s(world, world.put) >= seconds
 
 

@@ -41,6 +41,23 @@ def test_peer_that_is_gone_is_dialled_until_it_is_reached() -> None:
     assert shell.asked == ["dial n1"] * 2
 
 
+def test_peer_is_cut_off_only_while_its_host_does_not_respond_to_a_dial() -> None:
+    cluster = Cluster(2)
+    one, two = cluster.members
+    cluster.kill(two)
+    shell = Shell(cluster, one)
+    for _ in range(3):
+        shell.tick(1_000_000_000)
+        shell.tick_loop.dialler.failed(two.node.cluster.own.id, cluster.now_ns)
+    shell.tick(1_000_000_000)
+    assert one.node.count_cut_off() == 0
+    shell.tick(1_000_000_000)
+    assert one.node.count_cut_off() == 1
+    cluster.restart(two)
+    cluster.settle()
+    assert one.node.count_cut_off() == 0
+
+
 def test_peer_that_connects_is_dialled_at_once() -> None:
     cluster = Cluster(2)
     one, two = cluster.members

@@ -110,8 +110,12 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
         batch.totals = list(accumulate(batch.amounts, initial=before.total))
         batch.lane = before._replace(number=before.number + 1, total=batch.totals[-1])
     lane = batch.lane
+    value = encode((lane.number, lane.total))
+    is_first = before is not None
     try:
-        written = yield from put(call, window, lane.name, encode((lane.number, lane.total)), lane.context, options)
+        written = yield from put(
+            call, window, lane.name, value, lane.context, options, has_second_try=is_first, is_second_try=not is_first
+        )
     except (WriteUncertainError, PeerProtocolError):
         raise
     except DynafastError as error:

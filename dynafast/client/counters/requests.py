@@ -145,13 +145,24 @@ def scan(
 
 
 def put(
-    call: Call, window: CounterWindow, name: bytes, value: bytes, context: bytes | None, options: Options
+    call: Call,
+    window: CounterWindow,
+    name: bytes,
+    value: bytes,
+    context: bytes | None,
+    options: Options,
+    *,
+    has_second_try: bool = False,
+    is_second_try: bool = False,
 ) -> CounterSteps[PutResult]:
-    """Write an item of a window."""
+    """Write an item of a window. `Exchange` describes the two flags."""
     core = call._core
     if window.expiry < NEVER:
         options = {**options, "ttl": ttl_ms(window, memory_of(core).time(), to_ms(core.time))}
-    written = yield from call._writing(PutResult, window.series.items.head + name, value, context, options, None)
+    exchange = call._writing(PutResult, window.series.items.head + name, value, context, options, None)
+    exchange.has_second_try = has_second_try
+    exchange.is_second_try = is_second_try
+    written = yield from exchange
     memory_of(core).hear(to_ms(written._told()))
     return written
 

@@ -11,6 +11,9 @@ The peer is suspected only if the other nodes can serve without it, since a slow
 A peer whose disk does not finish a sync says so in its responses. It is suspected while that lasts, since it could not
 acknowledge a write.
 
+A peer is *cut off* from when its silence has lasted too long until it responds again. It may be on the other side of a
+split, or frozen. A peer whose process has ended is not cut off, since its host closes and refuses connections at once.
+
 A suspected peer gets no requests of clients. Suspicion moves no seats, and other nodes are not told of it.
 """
 
@@ -96,6 +99,7 @@ class FailureDetector(BackgroundTask):
         self._queue: deque[PeerWatch] = deque()  # sorted by the time of the next look
         self._dialled: dict[Connection, int] = {}  # connection whose hello has no response yet -> when it was opened
         self._mute: set[bytes] = set()  # peers whose failure to respond to a hello was logged
+        self._cut_off: set[bytes] = set()
         self._ticked_ns = 0
         self._stalled_since_ns = 0  # when this node first saw its unfinished sync; 0: no sync is unfinished
 
@@ -106,6 +110,14 @@ class FailureDetector(BackgroundTask):
     def dialled(self, connection: Connection) -> None:
         """A connection to a peer was opened. The peer should respond to the hello soon."""
         self._dialled[connection] = self.runner.now_ns
+
+    def dial_is_overdue(self, node: bytes) -> None:
+        """The host of a peer has neither accepted nor refused a connection in time."""
+        self._cut_off.add(node)
+
+    def count_cut_off(self) -> int:
+        """Return how many members are cut off."""
+        return sum(map(self.cluster.membership.is_member, self._cut_off))
 
     def linked(self, peer: Peer) -> None:
         """A peer has responded to this node's hello. It is alive, and gets its first heartbeat with the next tick."""
@@ -162,6 +174,7 @@ class FailureDetector(BackgroundTask):
                 del self._dialled[connection]
             elif now_ns - since_ns > HELLO_NS:
                 del self._dialled[connection]
+                self._cut_off.add(connection.peer.id)
                 if connection.peer.id not in self._mute:
                     self._mute.add(connection.peer.id)
                     self.runner.trace("peer.unreachable", peer=connection.peer.name, reason=MUTE)
@@ -178,6 +191,10 @@ class FailureDetector(BackgroundTask):
         if silence_ns > patience_ns:
             silence_ns = min(silence_ns, now_ns - progress.alive_ns(peer))
             watch.congested = watch.congested or silence_ns <= patience_ns
+        if silence_ns > patience_ns:
+            self._cut_off.add(peer.id)
+        else:
+            self._cut_off.discard(peer.id)
         suspected = watch.stalled or silence_ns > patience_ns or (watch.congested and progress.can_spare(peer))
         if suspected != peer.suspected:
             if suspected:

@@ -1,11 +1,12 @@
-"""The injected bugs that let a call wait for the other side of a split."""
+"""The injected bugs that let a call wait for the other side of a split, or give up without one."""
 
 from importlib import import_module
 from math import inf
 
 from dynafast._ext.client import exchange
 from dynafast.client.counters import adding
-from dynafast.sim.bugs.patches import instead, showing
+from dynafast.core.node import Node
+from dynafast.sim.bugs.patches import Bug, expecting, instead, showing
 from dynafast.sim.checks.waiting import INVARIANT, TIMEOUT_MS
 from dynafast.sim.workloads import programs
 
@@ -21,5 +22,8 @@ BUGS = {
     "relay-awaits-suspected-node": waits(EVEN, instead(register, "LAST_CHANCE_MS", TIMEOUT_MS)),
     "increment-has-no-second-try": showing(f"{INVARIANT}: fails")(
         EVEN, instead(adding, "_send_with_second_try", adding._send)
+    ),
+    "restart-counts-as-split": Bug(
+        "change-outlasts-a-restart", expecting("outlasts a restart"), instead(Node, "count_cut_off", lambda _node: 1)
     ),
 }

@@ -1,7 +1,46 @@
-"""Scenarios in which calls are in flight when the network splits. None may keep waiting for the other side."""
+"""Scenarios in which calls are in flight when the network splits. None may keep waiting for the other side.
 
-from dynafast.sim.checks.waiting import check_split
-from dynafast.sim.scenarios.cluster import ScenarioCluster, shaped
+A call that meets a restart is different: it keeps trying until its timeout.
+"""
+
+from typing import cast
+
+from dynafast._ext.client.messages import Request
+from dynafast.client.counters import calls
+from dynafast.client.counters.layout import Series
+from dynafast.protocol import Op
+from dynafast.sim.checks.waiting import TIMEOUT_MS, check_split
+from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
+from dynafast.sim.workloads.programs import Begin, Program, Task
+
+COUNTER = Series(b"views")
+
+
+class _UnluckyProgram(Program):
+    """A program whose write is on its way when the process of its node ends, and that of another replica."""
+
+    def __init__(self, cluster: ScenarioCluster) -> None:
+        super().__init__(cluster.sim, "unlucky", timeout_ms=TIMEOUT_MS)
+        self._cluster = cluster
+        self._is_armed = False
+        self.killed: list[Host] = []
+
+    def begin_unlucky(self, begin: Begin) -> Task:
+        """Make a call twice, so that its node is known and connected. Then begin a third one, which meets the fault."""
+        self.call(begin)
+        self._cluster.wait(1)
+        self.call(begin)
+        self._is_armed = True
+        return self.spawn(self.calling(begin))
+
+    def sending(self, request: Request, address: str) -> None:
+        """See `Program`."""
+        if self._is_armed and request.op in (Op.PUT, Op.CHANGE):
+            self._is_armed = False
+            replicas = self._cluster.holders(cast(bytes, request.fields[0]))
+            self.killed = sorted(replicas, key=lambda host: host.address != address)[:2]
+            self._cluster.world.after(1, self._cluster.kill, *self.killed)
 
 
 def _split_off(cluster: ScenarioCluster, count: int) -> None:
@@ -23,3 +62,38 @@ def calls_at_a_node_that_is_cut_off(cluster: ScenarioCluster) -> None:
 def calls_across_a_split_of_both_regions(cluster: ScenarioCluster) -> None:
     """A split runs through two regions, so that neither side has a majority for atomic keys."""
     _split_off(cluster, 3)
+
+
+def _outlast_a_restart(cluster: ScenarioCluster, begin: Begin) -> Program:
+    program = _UnluckyProgram(cluster)
+    task = program.begin_unlucky(begin)
+    cluster.wait(8)
+    cluster.expect(not task.done, f"the call outlasts a restart: {task.error}")
+    cluster.start(program.killed[0])
+    cluster.until(lambda: task.done, "the call ends")
+    cluster.expect(task.error is None, f"the call outlasts a restart: {task.error}")
+    return program
+
+
+@shaped(nodes=3)
+def change_outlasts_a_restart(cluster: ScenarioCluster) -> None:
+    """Two nodes of three are killed under an atomic increment. It succeeds once one of them is back."""
+    program = _outlast_a_restart(cluster, lambda call: call.change(KEY, "add", 1, {}, timeout=None))
+    value, *_ = program.call(lambda call: call.change(KEY, "get", None, {}, timeout=None))
+    cluster.expect(value == b"3", f"each increment counts once: {value}")
+
+
+@shaped(nodes=3)
+def increment_outlasts_a_restart(cluster: ScenarioCluster) -> None:
+    """The same happens to a counter, whose second try finds too few hosts too."""
+    program = _outlast_a_restart(cluster, lambda call: calls.add(call, COUNTER, 1, {}))
+    value = program.call(lambda call: calls.read(call, COUNTER, {})).value()
+    cluster.expect(value == 3, f"each increment counts once: {value}")
+
+
+@shaped(nodes=4)
+def increment_needs_no_restart(cluster: ScenarioCluster) -> None:
+    """With a fourth node, the second try of a counter does not wait for the two replicas."""
+    task = _UnluckyProgram(cluster).begin_unlucky(lambda call: calls.add(call, COUNTER, 1, {}))
+    cluster.wait(2)
+    cluster.expect(task.done and task.error is None, f"the increment succeeds with two hosts: {task.error}")
