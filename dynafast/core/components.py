@@ -22,7 +22,6 @@ from dynafast.core.gc.backlog import Backlog
 from dynafast.core.gc.barrier import Barriers
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
-from dynafast.core.gc.horizon import Horizon
 from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.gc.sweep import Sweep
 from dynafast.core.health.alarms import Alarms
@@ -53,6 +52,7 @@ from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.trees import Checkpoints, LeafCutting, Scrub, TreeBuilding
 from dynafast.core.requests.home_handover import Handover
+from dynafast.core.requests.horizon import Horizon
 from dynafast.core.requests.ranges import Ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim

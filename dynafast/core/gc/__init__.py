@@ -11,8 +11,8 @@
   tombstones there: those whose partition the barrier leaves unclear, and all of them while a member runs a release
   without barriers.
 
-`epochs` has the rules for entering a new GC epoch. `page_steps` sends and runs the requests that work on a page.
-`backlog` counts the garbage that is overdue. `horizon` tells clients which lanes of a counter they may fold.
+`epochs` has the rules for entering a new GC epoch, and paces the epochs. `page_steps` sends and runs the requests that
+work on a page. `backlog` counts the garbage that is overdue.
 
 The loops over records are compiled, and so lie in a lower layer. In ``_ext/data/``, ``index`` is the expiry index,
 ``due`` reads it in key order, ``gc`` sweeps it, and ``reaping`` verifies and deletes tombstones. In ``_ext/request/``,

@@ -32,12 +32,7 @@ from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
 
-BARRIERS_PER_REST = 12  # tombstones rest for a minute, so barriers are five seconds apart,
-SPACING_TRIPS = 30  # or this many round trips on a slow network, where a retry is costly
-SPACING_MAX_NS = 30_000_000_000
-PAUSE_NS = 200_000_000  # the least time between two barriers; it doubles with each failure,
-DOUBLINGS_MAX = 5
-PAUSE_RANDOM_NS = 800_000_000  # and up to this much is added, so that two leaders seldom begin at once
+BARRIERS_PER_REST = 12  # tombstones rest for a minute, so barriers are at least five seconds apart
 HINT_SEEKS_MAX = 64  # seeks for hints in one report. Partitions that are left unchecked count as unclear
 
 
@@ -78,9 +73,8 @@ class Barriers(RequestHandler):
         self.problem: str | None = None
         self.healed = 0
         self._is_leading = False
-        self._failures = 0  # in a row
+        self._pacer = epochs.EpochPacer(runner)
         self._entered_ns = 0  # when this node last entered a barrier
-        self._trip_ns = 0  # how long the last successful barrier took
         self._pause_until_ns = 0
         self._spacing_ns = 0  # how much longer a leader waits unless it is in a hurry
 
@@ -141,20 +135,20 @@ class Barriers(RequestHandler):
             self._passed(barrier)
 
     def _fail(self, problem: str) -> None:
-        self.problem, self._failures = problem, min(self._failures + 1, DOUBLINGS_MAX)
+        self.problem = problem
+        self._pacer.failures += 1
         self._pause()
         self.runner.trace("round.failed", reason=problem)
 
     def _passed(self, barrier: Barrier) -> None:
-        before_ns, self._trip_ns = self._trip_ns, self.runner.now_ns - self._entered_ns
-        trips_ns = SPACING_TRIPS * min(before_ns, self._trip_ns)  # one slow barrier may be due to a stall
-        self._spacing_ns = max(self.runner.rest_ms * 1_000_000 // BARRIERS_PER_REST, min(trips_ns, SPACING_MAX_NS))
-        self.problem, self._failures = None, 0
+        least_ns = self.runner.rest_ms * 1_000_000 // BARRIERS_PER_REST
+        self._spacing_ns = max(least_ns, self._pacer.spacing_ns(self._entered_ns))
+        self.problem = None
+        self._pacer.failures = 0
         self.on_barrier(barrier)
 
     def _pause(self) -> None:
-        random_ns = self.runner.random64() % PAUSE_RANDOM_NS
-        self._pause_until_ns = self.runner.now_ns + (PAUSE_NS << self._failures) + random_ns
+        self._pause_until_ns = self._pacer.end_of_pause_ns()
 
     # ---- the members
 

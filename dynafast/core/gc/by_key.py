@@ -40,6 +40,7 @@ from typing import Any
 from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
 from dynafast._ext.data.record import CONTEXT_MAX_COUNT, Record
 from dynafast._ext.wire.connection import Connection
+from dynafast.backoff import Backoff
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
@@ -52,14 +53,9 @@ REST_NS = 2_000_000_000  # how long a record is left alone after it was found, a
 ROUND_KEYS_MAX = 1024  # in one collection
 ROUND_BYTES_MAX = 256 * 1024  # the approximate limit on the bytes of all keys in one collection
 WAITING_MAX = 8192  # records waiting for a collection; others are offered again later
-PAUSE_NS = 200_000_000  # between collections: after each, the writes in flight must be retried
-PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not keep colliding
-SPACING_TRIPS = (
-    30  # on a slow network those retries are costly, so the collections of all leaders are this many round trips apart
-)
-SPACING_MAX_NS = 30_000_000_000  # the most that this spacing makes a leader wait. A full collection skips it
-AGAIN_NS = 1_000_000_000
-AGAIN_DOUBLINGS = 5  # a key is retried after 1, 2, 4, ... 32 s, and a failed collection after 0.4, 0.8, ... 6.4 s
+LOOK_NS = 200_000_000  # between two attempts to begin a collection
+AGAIN_NS = Backoff(1_000_000_000, 32_000_000_000)  # until a key is tried again
+REAP_AGAIN_NS = 1_000_000_000
 RESPONSE_MS = 3_000
 
 HOLDS_BUSY = 4  # a request for the key is in flight; the other HOLDS_ numbers are those of `GarbageCollector.compare`
@@ -134,9 +130,8 @@ class KeyCollection(BackgroundTask):
         self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
         self._collection: _Collection | None = None
         self._prefetching = False  # whether the members are loading the records of the next collection
-        self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
+        self._pacer = epochs.EpochPacer(runner, jitter_step_ns=1_000_000)
         self._next_collection_ns = 0
-        self._trip_ns = 0  # how long the members took to respond to the last ROUND
         self._spaced_ns = 0  # before this time, only a full collection may begin
         self._reason: str | None = None  # why no collection could begin
         # node -> the deletions of earlier collections that it has missed
@@ -171,12 +166,12 @@ class KeyCollection(BackgroundTask):
             return
         if self._collection is not None:
             if self._collection.agreed is not None and now_ns >= self._collection.again_ns:
-                self._collection.again_ns = now_ns + AGAIN_NS
+                self._collection.again_ns = now_ns + REAP_AGAIN_NS
                 self._reap(self._collection)
         elif now_ns >= self._next_collection_ns and len(self._waiting) >= (
             ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
         ):
-            self._next_collection_ns = now_ns + PAUSE_NS
+            self._next_collection_ns = now_ns + LOOK_NS
             if self.cluster.store.is_slow and epochs.obstacle(self) is None:
                 self._prefetch(now_ns)
             else:
@@ -323,24 +318,16 @@ class KeyCollection(BackgroundTask):
         """End a collection without a result. The pause before the next one doubles with each failure in a row."""
         self._collection = None
         self._reason = reason
-        self._fails = min(self._fails + 1, AGAIN_DOUBLINGS)
-        self._pause(PAUSE_NS << self._fails)
+        self._pacer.failures += 1
+        self._pause(backs_off=True)
         self.runner.trace("round.failed", reason=reason)
 
-    def _pause(self, least_ns: int) -> None:
-        random_ns = self.runner.random64() % PAUSE_RANDOM_MS * 1_000_000
-        self._next_collection_ns = max(self._next_collection_ns, self.runner.now_ns + least_ns + random_ns)
-
-    def _space(self, this: _Collection) -> None:
-        """Delay the next collection in proportion to the round-trip time. Ignore one slow trip: it may be a stall."""
-        now_ns, before_ns = self.runner.now_ns, self._trip_ns
-        self._trip_ns = now_ns - this.asked_ns
-        spacing_ns = SPACING_TRIPS * len(this.members) * min(before_ns, self._trip_ns)
-        self._spaced_ns = now_ns + min(spacing_ns, SPACING_MAX_NS)
+    def _pause(self, *, backs_off: bool = False) -> None:
+        self._next_collection_ns = max(self._next_collection_ns, self._pacer.end_of_pause_ns(backs_off=backs_off))
 
     def _decide(self, this: _Collection) -> None:
         """Every member has responded: collect the records to which all agree."""
-        self._space(this)
+        self._spaced_ns = self.runner.now_ns + self._pacer.spacing_ns(this.asked_ns, leaders=len(this.members))
         if epochs.view_hash(self.cluster) != this.view:
             self._fail("the members have changed")
             return
@@ -381,8 +368,8 @@ class KeyCollection(BackgroundTask):
     def _put_off(self, key: bytes, reason: str) -> None:
         waiting = self._waiting[key]
         waiting.reason = reason
-        waiting.due_ns = self.runner.now_ns + (AGAIN_NS << waiting.tries)
-        waiting.tries = min(waiting.tries + 1, AGAIN_DOUBLINGS)
+        waiting.due_ns = self.runner.now_ns + AGAIN_NS.pause(waiting.tries)
+        waiting.tries += 1
 
     def _reap(self, this: _Collection) -> None:
         """Let every member, this node too, carry out what was agreed, unless it has done so."""
@@ -421,8 +408,8 @@ class KeyCollection(BackgroundTask):
         for item in this.agreed or []:
             self._waiting.pop(item.key, None)
         self._collection = None
-        self._fails = 0
-        self._pause(PAUSE_NS)
+        self._pacer.failures = 0
+        self._pause()
 
     # ---- taking part
 
@@ -433,7 +420,7 @@ class KeyCollection(BackgroundTask):
         keys = fields[0]
         if not isinstance(keys, list) or len(keys) > ROUND_KEYS_MAX or not all(map(_is_object_key, keys)):
             raise PeerProtocolError(f"a PREFETCH lists up to {ROUND_KEYS_MAX} object keys")
-        self._pause(PAUSE_NS)  # another node is about to lead
+        self._pause()  # another node is about to lead
         self.runner.prefetch(keys, lambda: connection.reply(id, None))
 
     def _handle_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -442,7 +429,7 @@ class KeyCollection(BackgroundTask):
         epochs.enter(cluster, number, view)
         busy = runner.requests.busy_keys()
         response = bytes(self._judge(key, digest, busy) for key, digest in keys)
-        self._pause(PAUSE_NS)  # another node leads now
+        self._pause()  # another node leads now
         runner.after_sync(lambda: connection.reply(id, response))
 
     def _handle_reap(self, connection: Connection, id: int, fields: list[Any]) -> None:

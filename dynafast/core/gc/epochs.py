@@ -1,13 +1,51 @@
-"""The rules by which all members enter a new GC epoch. Barriers and collections by key share them."""
+"""The rules by which all members enter a new GC epoch, and how often. Barriers and collections by key share them."""
 
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.runner import BackgroundTask
+from dynafast.backoff import Backoff
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import is_uint
+
+# The least pause between two epochs. It doubles with each failure in a row.
+PAUSE_NS = Backoff(200_000_000, 6_400_000_000)
+# Up to this much is added to a pause, so that two leaders do not keep colliding.
+JITTER_NS = 800_000_000
+# On a slow network a retry is costly, so epochs are this many round trips apart.
+SPACING_TRIPS = 30
+SPACING_MAX_NS = 30_000_000_000
+
+
+class EpochPacer:
+    """Says how long a leader waits between two GC epochs, since each epoch makes the writes in flight retry.
+
+    A leader always waits for the *pause*. It also waits for the *spacing*, unless its garbage is piling up.
+
+    Attributes:
+        failures: how many attempts in a row have failed. The leader counts them.
+    """
+
+    def __init__(self, runner: BackgroundRunner, *, jitter_step_ns: int = 1) -> None:
+        self._runner = runner
+        self._jitter_step_ns = jitter_step_ns
+        self._trip_ns = 0
+        self.failures = 0
+
+    def end_of_pause_ns(self, *, backs_off: bool = True) -> int:
+        """Return when a pause that begins now ends. If it *backs_off*, failures lengthen it."""
+        steps = self._runner.random64() % (JITTER_NS // self._jitter_step_ns)
+        least_ns = PAUSE_NS.pause(self.failures if backs_off else 0)
+        return self._runner.now_ns + least_ns + steps * self._jitter_step_ns
+
+    def spacing_ns(self, asked_ns: int, *, leaders: int = 1) -> int:
+        """Return the spacing after an attempt that began at *asked_ns*, if so many *leaders* each need their own."""
+        before_ns = self._trip_ns
+        self._trip_ns = self._runner.now_ns - asked_ns
+        # One slow round trip may be due to a stall, so the faster of the last two counts.
+        return min(SPACING_TRIPS * leaders * min(before_ns, self._trip_ns), SPACING_MAX_NS)
 
 
 def is_view_current(cluster: ClusterState) -> bool:

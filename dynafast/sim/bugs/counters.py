@@ -11,8 +11,8 @@ from dynafast.client.counters.adding import Increments
 from dynafast.client.counters.layout import NEVER, CounterWindow, Fold, Series, StoredFold
 from dynafast.client.counters.requests import CounterSteps, Options, View
 from dynafast.core.cluster import identity
-from dynafast.core.gc import horizon
-from dynafast.core.gc.horizon import Horizon
+from dynafast.core.requests import horizon
+from dynafast.core.requests.horizon import Horizon
 from dynafast.sim.bugs.patches import Bug, Function, applied, around, expecting, instead, nothing, showing, skipped
 
 
