@@ -63,15 +63,17 @@ def install(timer: Timer) -> None:
         for ticks in (runner._ticks, runner._urgent_ticks):
             ticks[:] = [partial(timer.run, tick.__qualname__, tick) for tick in ticks]
 
+    def timed_call(
+        runner: BackgroundRunner, peer: Any, op: Op, fields: Any, ms: int, done: Function | None = None, **options: bool
+    ) -> None:
+        timed = [] if done is None else [partial(timer.run, f"response to {op.name}", done)]
+        call(runner, peer, op, fields, ms, *timed, **options)
+
     replacements: list[tuple[type, str, Function]] = [
         (Admission, "_charge", lambda *given: timer.run(name_of(given[2]), charge, *given)),
         (Node, "handle_request", lambda *given: timer.run(Op(given[2]).name, handle, *given)),
         (BackgroundRunner, "start", timed_start),
-        (
-            BackgroundRunner,
-            "call",
-            lambda *given: call(*given[:-1], partial(timer.run, f"response to {given[2].name}", given[-1])),  # type: ignore[call-arg]
-        ),
+        (BackgroundRunner, "call", timed_call),
         (BackgroundRunner, "after_sync", lambda one, done: after_sync(one, partial(timer.run, name_of(done), done))),
     ]
     for owner, name, replacement in replacements:

@@ -14,6 +14,7 @@ from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.protocol import Op, Status
+from dynafast.sim.bugs.patches import Function, nothing
 from dynafast.sim.machines.world import MS, SECOND, World
 
 DELAY_NS = MS
@@ -50,6 +51,7 @@ class _Speaker:
         self.membership = Membership([*known, entry])
         self.peers: list[_Speaker] = []
         self.link = self  # as a peer, it is always connected
+        self.me = False
         self.admission = self
         self.sent = 0
         self.rounds = 0
@@ -77,7 +79,11 @@ class _Speaker:
             self.gossip.hurry()
         return True
 
-    def call(self, peer: "_Speaker", op: Op, fields: list[Any], _timeout_ms: int, done: Callable[..., None]) -> None:
+    ask_all = BackgroundRunner.ask_all
+
+    def call(
+        self, peer: "_Speaker", op: Op, fields: list[Any], _timeout_ms: int, done: Function = nothing, **_options: bool
+    ) -> None:
         message = dumps([int(op), 1, *fields])
         self.sent += len(message) + FRAME_SIZE
         self.rounds += "digests" in fields[0]

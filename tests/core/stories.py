@@ -131,9 +131,9 @@ def count_calls(cluster: Cluster) -> Counter[Op]:
 
 
 def _counting(call: Any, counted: Counter[Op]) -> Any:
-    def counting(peer: Any, op: Op, fields: list[Any], timeout_ms: int, done: Any) -> None:
+    def counting(peer: Any, op: Op, *rest: Any, **options: bool) -> None:
         counted[op] += 1
-        call(peer, op, fields, timeout_ms, done)
+        call(peer, op, *rest, **options)
 
     return counting
 

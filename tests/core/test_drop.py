@@ -12,7 +12,7 @@ from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Member, Pipe
 from tests.core.load import Load, at_rest
-from tests.core.stories import okey, run_ms
+from tests.core.stories import count_calls, okey, run_ms
 
 
 def record(number: int) -> Record:
@@ -191,15 +191,7 @@ def test_everything_comes_to_rest_after_a_join_and_nothing_is_asked_any_more() -
     Load(cluster).fill(50)
     cluster.add("new")
     cluster.run_until(lambda: at_rest(cluster))
-    calls: list[Op] = []
-    for member in cluster.members:
-        call = member.node.runner.call
-
-        def counted(peer: Any, op: Op, *rest: Any, call: Any = call) -> None:
-            calls.append(op)
-            call(peer, op, *rest)
-
-        member.node.runner.call = counted  # type: ignore[method-assign]
+    calls = count_calls(cluster)
     run_ms(cluster, 10_000)
     assert not {Op.GIVE, Op.CLAIM, Op.READ, Op.MERGE, Op.TREE} & set(calls)
 

@@ -5,6 +5,7 @@
   `load_meter` measures how busy requests keep the event loop.
 * `sizing`: learns how many records fit into a piece.
 * `conversation`, `chore`, `computation`: a series of requests to peers; routine work; long work in a thread.
+* `responses`: gathers the responses of several nodes.
 * `link_progress`: timeouts that tell a narrow link from a dead one.
 * `packing`, `meter`: pack records into messages; measure a rate.
 """

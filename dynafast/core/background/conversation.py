@@ -6,13 +6,14 @@ is limited, each request has a deadline, and the time of every step is charged t
 """
 
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
+from dynafast.core.background.responses import Respond
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.errors import DynafastError, InvariantViolation, RequestError
 from dynafast.protocol import Op
@@ -26,6 +27,14 @@ class Ask(NamedTuple):
     peer: Peer
     op: Op
     fields: list[Any]
+
+
+class AskAll(NamedTuple):
+    """Requests to several nodes at once, as for `BackgroundRunner.ask_all`. Continue with their `Responses`."""
+
+    op: Op
+    requests: Mapping[Peer, list[Any]]
+    own: Callable[[Respond], None] | None = None
 
 
 class Rest(NamedTuple):
@@ -44,7 +53,7 @@ class Await(NamedTuple):
     begin: Callable[[Callable[[Any], None]], None]
 
 
-Step = Ask | Rest | Sleep | Await
+Step = Ask | AskAll | Rest | Sleep | Await
 Conversation = Generator[Step, Any, None]
 Done = Callable[[DynafastError | None], None]
 
@@ -160,8 +169,11 @@ class Conversations:
             else:
                 self._runner.admission.run(partial(self._send, conversation, done, step), awaited=self._awaited)
 
-    def _send(self, conversation: Conversation, done: Done, ask: Ask) -> None:
-        def answered(result: Any, error: DynafastError | None) -> None:
+    def _send(self, conversation: Conversation, done: Done, ask: Ask | AskAll) -> None:
+        def resume(result: object, error: DynafastError | None = None) -> None:
             self._charge(partial(self._resume, conversation, done, result, error))
 
-        self._runner.call(ask.peer, ask.op, ask.fields, self._response_ms, answered)
+        if isinstance(ask, Ask):
+            self._runner.call(ask.peer, ask.op, ask.fields, self._response_ms, resume)
+        else:
+            self._runner.ask_all(ask.op, ask.requests, self._response_ms, resume, own=ask.own)

@@ -18,6 +18,7 @@ from dynafast.core.background.admission import Admission, Piece, Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.link_progress import CHECK_MS, Deadline, LinkProgress
 from dynafast.core.background.meter import Meter
+from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
@@ -32,6 +33,10 @@ ABSORBED = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES, Op.CLAIM,
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
 
 _T = TypeVar("_T", bound="Component")
+
+
+def _ignore(*_given: object) -> None:
+    pass
 
 
 class BackgroundRunner:
@@ -187,43 +192,43 @@ class BackgroundRunner:
         return period_ns // 2 + self.random64() % (period_ns // 2)
 
     def call(
-        self,
-        peer: Peer,
-        op: Op,
-        fields: list[Any],
-        timeout_ms: int,
-        done: Callable[[Any, DynafastError | None], None],
+        self, peer: Peer, op: Op, fields: list[Any], timeout_ms: int, done: Respond = _ignore, *, fixed: bool = False
     ) -> None:
         """Send a request to a peer. ``done(result, error)`` is called once; *error* is None unless it failed.
 
-        For most operations, the time on a narrow link does not count against *timeout_ms*: see `LinkProgress.applies`.
+        Unless *timeout_ms* is *fixed*, the time on a narrow link mostly does not count: see `LinkProgress.applies`.
         """
-        if self.progress.applies(peer, op):
+        if not fixed and self.progress.applies(peer, op):
             deadline = Deadline(self.progress, peer, op, timeout_ms, self.now_ns)
             self.requests.call(peer, op, fields, timeout_ms=CHECK_MS, done=done, extend=deadline.extension_ms)
         else:
             self.requests.call(peer, op, fields, timeout_ms=timeout_ms, done=done)
 
-    def call_all(
-        self, peers: Sequence[Peer], op: Op, fields: list[Any], timeout_ms: int, done: Callable[[int], None]
-    ) -> None:
-        """Send one request to several peers. When each has responded or failed, call ``done(count)`` once.
+    def ask_all(
+        self,
+        op: Op,
+        requests: Mapping[Peer, list[Any]],
+        timeout_ms: int,
+        done: Callable[[Responses], None] = _ignore,
+        *,
+        own: Callable[[Respond], None] | None = None,
+        heard: Callable[[Peer, Any, DynafastError | None], None] | None = None,
+        until_error: bool = False,
+        fixed: bool = False,
+    ) -> Responses:
+        """Send each peer its request, as `call` does. Call *done* once, when each has responded or failed.
 
-        *count* says how many have responded without an error.
+        If this node is among the peers, ``own(respond)`` is called instead. For the other options, see `Responses`.
         """
-        left, answered = len(peers), 0
-
-        def heard(_result: object, error: DynafastError | None) -> None:
-            nonlocal left, answered
-            left -= 1
-            answered += error is None
-            if left == 0:
-                done(answered)
-
-        for peer in peers:
-            self.call(peer, op, fields, timeout_ms, heard)
-        if not peers:
-            done(0)
+        responses = Responses(set(requests), done, heard, until_error)
+        for peer, fields in requests.items():
+            if peer.me and own is not None:
+                own(partial(responses.add, peer))
+            elif peer in responses.awaited:
+                self.call(peer, op, fields, timeout_ms, partial(responses.add, peer), fixed=fixed)
+        if not requests:
+            done(responses)
+        return responses
 
     def prefetch(self, keys: Iterable[bytes], piece: Piece) -> None:
         """Have threads load the records of some object keys, then run *piece*. Use it if the store `is_slow`."""

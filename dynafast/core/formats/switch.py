@@ -7,11 +7,13 @@ only once no member can be started with a release that would misread them. A swi
 running the command again.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.stages import FormatStage, load_stage, save_stage
@@ -41,8 +43,6 @@ STEPS = {
 # What a node tells its peers once it has reached a stage.
 FOLLOW = {"follow": FormatStage.ENABLED, "follow-4": FormatStage.ENABLED_4, "follow-5": FormatStage.ENABLED_5}
 EARLIER = "it runs an earlier release: install the current one there"
-
-Done = Callable[[FormatStage | None, DynafastError | None], None]
 
 
 class FormatSwitch(RequestHandler):
@@ -104,14 +104,14 @@ class FormatSwitch(RequestHandler):
             for step, reached in FOLLOW.items():
                 if stage == reached:  # a node that has joined during the switch has missed its steps
                     peers = self.cluster.linked_peers()
-                    self.runner.call_all(peers, Op.UPGRADE, [step, False], RESPONSE_MS, lambda _answered: None)
+                    self.runner.ask_all(Op.UPGRADE, {peer: [step, False] for peer in peers}, RESPONSE_MS)
 
     def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """UPGRADE [step, whether for all members] -> {"stage": that of this node, or the lowest of all}."""
 
-        def done(stage: FormatStage | None, error: DynafastError | None) -> None:
-            if stage is not None:
-                connection.reply(id, {"stage": stage.name.lower()})
+        def done(response: object, error: DynafastError | None) -> None:
+            if error is None:
+                connection.reply(id, response)
             else:
                 connection.fail(id, error.code if isinstance(error, RequestError) else "unavailable", str(error))
 
@@ -122,11 +122,11 @@ class FormatSwitch(RequestHandler):
                 self._do(step, done)
             case [str(step), False] if connection.peer is not None and step in FOLLOW:
                 self._follow(FOLLOW[step])
-                done(self.stage, None)
+                done(_response(self.stage), None)
             case _:
                 raise BadRequestError("UPGRADE must be [reserve, release or switch, true]")
 
-    def _do(self, step: str, done: Done) -> None:
+    def _do(self, step: str, done: Respond) -> None:
         """Do one step at this node."""
         if step == "release" and self.stage == FormatStage.RESERVED:
             self._enter(FormatStage.OLD)
@@ -138,38 +138,35 @@ class FormatSwitch(RequestHandler):
         except StoreError as error:
             done(None, self.cluster.refusal(error))
         else:
-            self.runner.after_sync(lambda: done(self.stage, None))
+            self.runner.after_sync(lambda: done(_response(self.stage), None))
 
-    def _run_steps(self, steps: Sequence[str], done: Done) -> None:
+    def _run_steps(self, steps: Sequence[str], done: Respond) -> None:
         """Have all members do the first of *steps*, and continue with the rest if all have."""
-        members = self.cluster.members()
-        stages: list[FormatStage] = []
-        problems: list[str] = []
+        members = [self.cluster.peers[entry.id] for entry in self.cluster.members()]
+        asked = [peer for peer in members if peer.me or peer.link is None or self.cluster.knows(peer, Op.UPGRADE)]
 
-        def heard(name: str, stage: FormatStage | None, error: DynafastError | None) -> None:
-            if stage is None:
-                problems.append(f"{name} cannot take part: {error}")
-            else:
-                stages.append(stage)
-            if len(stages) + len(problems) < len(members):
-                return
-            if problems:
+        def conclude(responses: Responses) -> None:
+            stages = {peer: stage for peer, it in responses.results.items() if (stage := _stage_in(it)) is not None}
+            if problems := [_problem(peer, responses.errors.get(peer)) for peer in members if peer not in stages]:
                 done(None, RefusedError("; ".join(sorted(problems)), code="unreachable"))
             elif steps[1:]:
                 self._run_steps(steps[1:], done)
             else:
-                done(min(stages), None)
+                done(_response(min(stages.values())), None)
 
-        def answered(name: str, result: Any, error: DynafastError | None) -> None:
-            told = str(result.get("stage")) if isinstance(result, dict) else ""
-            error = RefusedError(EARLIER) if isinstance(error, BadRequestError) else error
-            heard(name, FormatStage.__members__.get(told.upper()), error)
+        requests = {peer: [steps[0], False] for peer in asked}
+        self.runner.ask_all(Op.UPGRADE, requests, RESPONSE_MS, conclude, own=partial(self._do, steps[0]))
 
-        for entry in members:
-            peer = self.cluster.peers[entry.id]
-            if peer.me:
-                self._do(steps[0], partial(heard, entry.name))
-            elif peer.link is not None and not self.cluster.knows(peer, Op.UPGRADE):
-                heard(entry.name, None, RefusedError(EARLIER))
-            else:
-                self.runner.call(peer, Op.UPGRADE, [steps[0], False], RESPONSE_MS, partial(answered, entry.name))
+
+def _response(stage: FormatStage) -> dict[str, str]:
+    return {"stage": stage.name.lower()}
+
+
+def _stage_in(response: object) -> FormatStage | None:
+    return FormatStage.__members__.get(str(response.get("stage")).upper()) if isinstance(response, dict) else None
+
+
+def _problem(peer: Peer, error: DynafastError | None) -> str:
+    """Say why a member has not taken a step. One that was not asked, or knows no such step, runs an earlier release."""
+    reason = EARLIER if error is None or isinstance(error, BadRequestError) else error
+    return f"{peer.name} cannot take part: {reason}"

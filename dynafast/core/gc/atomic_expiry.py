@@ -20,10 +20,11 @@ from dynafast._ext.request.expiring import Proposal
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.triage import GarbagePage, PageQueue
 from dynafast._ext.request.view import Peer
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.epochs import follow_refusal
-from dynafast.core.gc.page_steps import TIMEOUT_MS, WINDOW_PAGES, PageSteps, Responses, route
+from dynafast.core.gc.page_steps import TIMEOUT_MS, WINDOW_PAGES, PageSteps, route
 from dynafast.errors import RefusedError, StoreError
 from dynafast.protocol import Op, is_uint
 

@@ -24,10 +24,11 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.data.reaping import count_clearances
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
-from dynafast.core.gc.page_steps import TIMEOUT_MS, Responses
+from dynafast.core.gc.page_steps import TIMEOUT_MS
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
@@ -96,17 +97,20 @@ class Barriers(RequestHandler):
     def begin(self, newest: int) -> None:
         """Begin a barrier for records with timestamps up to *newest*. Raises StoreError."""
         cluster, runner = self.cluster, self.runner
-        epoch, view, members = self._next_epoch(newest), epochs.view_hash(cluster), cluster.view.peers
+        epoch = self._next_epoch(newest)
+        view = epochs.view_hash(cluster)
         self._pause()
         cluster.replica.raise_epoch(epoch)
         report = self._report()
         self._is_leading = True
         runner.trace("round.begun", number=epoch)
-        responses = Responses(len(members), partial(self._conclude, epoch, view))
-        for peer in members:
-            if not peer.me:
-                runner.call(peer, Op.GC_FENCE, [epoch, view], TIMEOUT_MS, partial(responses.add, peer))
-        runner.after_sync(partial(responses.add, cluster.me, report, None))
+
+        def own(respond: Respond) -> None:
+            runner.after_sync(partial(respond, report, None))
+
+        others = [peer for peer in cluster.view.peers if not peer.me]
+        requests = {peer: [epoch, view] for peer in [*others, cluster.me]}
+        runner.ask_all(Op.GC_FENCE, requests, TIMEOUT_MS, partial(self._conclude, epoch, view), own=own)
 
     def _next_epoch(self, newest: int) -> int:
         """Return the epoch of a new barrier.
@@ -131,7 +135,7 @@ class Barriers(RequestHandler):
         else:
             self.runner.trace("round.agreed", number=epoch, busy=len(barrier.busy), unclear=len(barrier.unclear))
             others = [peer for peer in responses.results if not peer.me]
-            self.runner.call_all(others, Op.GC_FENCED, [epoch, view, reports], TIMEOUT_MS, lambda _count: None)
+            self.runner.ask_all(Op.GC_FENCED, {peer: [epoch, view, reports] for peer in others}, TIMEOUT_MS)
             self._passed(barrier)
 
     def _fail(self, problem: str) -> None:

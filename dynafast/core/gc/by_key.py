@@ -35,12 +35,14 @@ This module may not decide anything by the age of a record. The simulator has an
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
 from dynafast._ext.data.record import CONTEXT_MAX_COUNT, Record
 from dynafast._ext.wire.connection import Connection
 from dynafast.backoff import Backoff
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
@@ -219,7 +221,9 @@ class KeyCollection(BackgroundTask):
         others = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
         asked = [peer for peer in others if keys and cluster.knows(peer, Op.PREFETCH)]
         self._prefetching = True
-        runner.call_all(asked, Op.PREFETCH, [keys], RESPONSE_MS, lambda _answered: runner.prefetch(keys, begin))
+        runner.ask_all(
+            Op.PREFETCH, {peer: [keys] for peer in asked}, RESPONSE_MS, lambda _: runner.prefetch(keys, begin)
+        )
 
     def _begin(self, now_ns: int) -> None:
         """Begin a collection of the records that have rested long enough, if every member can be asked."""
@@ -292,27 +296,19 @@ class KeyCollection(BackgroundTask):
             "view": this.view,
             "keys": [[item.key, item.digest] for item in this.items],
         }
-        for id in this.members[1:]:
-            if self._collection is this and this.agreed is None:
-                self.runner.call(self.cluster.peers[id], Op.ROUND, [request], RESPONSE_MS, self._heard(this, id))
-        if len(this.members) == 1:
-            self._decide(this)
+        requests = {self.cluster.peers[id]: [request] for id in this.members[1:]}
+        self.runner.ask_all(Op.ROUND, requests, RESPONSE_MS, partial(self._heard, this), until_error=True)
 
-    def _heard(self, this: _Collection, id: bytes) -> Callable[[Any, DynafastError | None], None]:
-        name = self.cluster.peers[id].name
-
-        def done(result: Any, error: DynafastError | None) -> None:
-            if self._collection is not this or this.agreed is not None:
-                return
-            if error is None and isinstance(result, bytes) and len(result) == len(this.items):
-                this.responses[id] = result
-                if len(this.responses) == len(this.members):
-                    self._decide(this)
-                return
+    def _heard(self, this: _Collection, responses: Responses) -> None:
+        for error in responses.errors.values():
             epochs.catch_up(self.cluster, error)
-            self._fail(f"{name}: {error}")
-
-        return done
+        if responses.problem is not None:
+            self._fail(responses.problem)
+        elif not all(isinstance(it, bytes) and len(it) == len(this.items) for it in responses.results.values()):
+            self._fail("a member has sent a malformed response")
+        else:
+            this.responses |= {peer.id: verdicts for peer, verdicts in responses.results.items()}
+            self._decide(this)
 
     def _fail(self, reason: str) -> None:
         """End a collection without a result. The pause before the next one doubles with each failure in a row."""
@@ -454,7 +450,7 @@ class KeyCollection(BackgroundTask):
             peer = self.cluster.peers.get(id)
             if peer is not None and peer.usable:
                 fields = [{"keys": [item.to_wire() for item in items.values()]}]
-                self.runner.call(peer, Op.REAP, fields, RESPONSE_MS, lambda _result, _error: None)
+                self.runner.call(peer, Op.REAP, fields, RESPONSE_MS)
 
 
 def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:

@@ -27,13 +27,14 @@ from dynafast._ext.data import reaping
 from dynafast._ext.data.gc import HOLDS_SAME
 from dynafast._ext.request.triage import GarbagePage, PageQueue
 from dynafast._ext.request.view import Peer
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import by_key, epochs
 from dynafast.core.gc.backlog import Backlog
 from dynafast.core.gc.barrier import Barrier, Barriers
 from dynafast.core.gc.by_key import OBJECTIONS, KeyCollection
-from dynafast.core.gc.page_steps import WINDOW_PAGES, PageSteps, Responses, route
+from dynafast.core.gc.page_steps import WINDOW_PAGES, PageSteps, route
 from dynafast.errors import BadRequestError
 from dynafast.protocol import Op, is_uint
 

@@ -6,7 +6,6 @@ steps through the same code. `Admission` decides when they run.
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -14,6 +13,7 @@ from dynafast._ext.request.triage import PAGE_KEYS, is_page_of_keys
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
+from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, Component, Ops
 from dynafast.core.background.sizing import PieceSizer
 from dynafast.core.cluster.state import ClusterState
@@ -25,36 +25,11 @@ WINDOW_PAGES = 4  # pages that a leader has in flight in each phase
 WAITING_MAX = 512  # if this many steps wait, further ones from peers are refused
 
 Step = Callable[..., object]  # gets the id of the leader and the fields of the request, and returns the result
-Respond = Callable[[Any, RequestError | None], None]
 
 
 def route(peers: Iterable[Peer]) -> tuple[Peer, ...]:
     """Return replicas in a fixed order, so that all partitions with the same ones share their pages."""
     return tuple(sorted(peers, key=lambda peer: peer.id))
-
-
-@dataclass(slots=True)
-class Responses:
-    """Gathers the responses of *count* nodes to one request, and then passes itself to *done*."""
-
-    count: int
-    done: Callable[["Responses"], None]
-    results: dict[Peer, Any] = field(default_factory=dict)
-    errors: dict[Peer, DynafastError] = field(default_factory=dict)
-
-    def add(self, peer: Peer, result: Any, error: DynafastError | None) -> None:
-        """Take the response of one node."""
-        if error is None:
-            self.results[peer] = result
-        else:
-            self.errors[peer] = error
-        if len(self.results) + len(self.errors) == self.count:
-            self.done(self)
-
-    @property
-    def problem(self) -> str | None:
-        """The first error, with the name of its node."""
-        return next((f"{peer.name}: {error}" for peer, error in self.errors.items()), None)
 
 
 class PageSteps(Component):
@@ -78,13 +53,12 @@ class PageSteps(Component):
 
     def ask(self, op: Op, requests: dict[Peer, list[Any]], done: Callable[[Responses], None]) -> None:
         """Have some replicas take a step, each with its own fields. They respond after an fsync."""
-        responses = Responses(len(requests), done)
-        for peer, fields in requests.items():
-            respond = partial(responses.add, peer)
-            if peer.me:
-                self.run(fields[0], partial(self._take, op, peer.id, fields, respond))
-            else:
-                self.runner.call(peer, op, fields, TIMEOUT_MS, respond)
+        me = self.cluster.me
+
+        def own(respond: Respond) -> None:
+            self.run(requests[me][0], partial(self._take, op, me.id, requests[me], respond))
+
+        self.runner.ask_all(op, requests, TIMEOUT_MS, done, own=own)
 
     def run(self, keys: list[bytes], piece: Piece) -> None:
         """Run *piece* in a gap between requests. On a slow disk, threads load the records of *keys* first."""
@@ -108,11 +82,11 @@ class PageSteps(Component):
                 self._schedule()
 
     def _handle(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
-        def respond(result: Any, error: RequestError | None) -> None:
-            if error is None:
-                connection.reply(id, result)
-            else:
+        def respond(result: Any, error: DynafastError | None) -> None:
+            if isinstance(error, RequestError):
                 connection.fail(id, error.code, str(error), error.details)
+            else:
+                connection.reply(id, result)
 
         if not is_page_of_keys(fields[0]):
             raise BadRequestError(f"{op.name} must begin with a page of ascending object keys")

@@ -57,7 +57,7 @@ class Silence(BackgroundTask):
             if now_ns - peer.owed_ns < max(ASK_MIN_NS, late_ns) or not self._may_skip(peer):
                 return
             check = _Check(peer.owed_ns, now_ns, now_ns + max(GRACE_MIN_NS, late_ns))
-            self.runner.requests.call(peer, Op.PING, [], timeout_ms=PING_MS, done=lambda *_: None)
+            self.runner.call(peer, Op.PING, [], PING_MS, fixed=True)
         self._checks[peer] = check
         if now_ns >= check.witness_ns:
             self._ask_witness(peer, check, now_ns)
@@ -73,7 +73,7 @@ class Silence(BackgroundTask):
         if others:
             check.witness = max(others, key=lambda other: (other is not check.witness, other.heard_ns))
             done = partial(self._hear, peer, check, now_ns)
-            self.runner.requests.call(check.witness, Op.PING, [], timeout_ms=PING_MS, done=done)
+            self.runner.call(check.witness, Op.PING, [], PING_MS, done, fixed=True)
 
     def _hear(self, peer: Peer, check: _Check, asked_ns: int, _result: object, error: DynafastError | None) -> None:
         now_ns = self.runner.now_ns

@@ -7,10 +7,12 @@ quickly and begin with the digests, so that a change reaches all nodes of a smal
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.entries import Entry, is_node_id
 from dynafast.core.cluster.identity import put_entries
@@ -56,12 +58,16 @@ class Gossip(BackgroundTask):
         """Begin an exchange with a random peer if one is due."""
         if now_ns >= self._next_exchange_ns:
             self._next_exchange_ns = now_ns + (QUICK_PERIOD_NS if self._quick_left else PERIOD_NS)
-            begin = self._exchange if self._quick_left else self._compare_hashes
+            is_quick = self._quick_left > 0
             self._quick_left = max(0, self._quick_left - 1)
             linked = self.cluster.linked_peers()
             if linked:
                 self._exchange_ns = now_ns
-                begin(linked[self.runner.random64() % len(linked)])
+                peer = linked[self.runner.random64() % len(linked)]
+                if is_quick:
+                    self._exchange([peer])
+                else:
+                    self._compare_hashes(peer)
 
     def receive(self, message: object) -> dict[str, object]:
         """Return the response to a peer's gossip message.
@@ -109,24 +115,12 @@ class Gossip(BackgroundTask):
         peer = self.cluster.peers.get(asker)
         if peer is not None:
             entries = [entry.to_wire() for entry in lacking]
-            self.runner.call(peer, Op.GOSSIP, [{"entries": entries}], RESPONSE_MS, lambda _result, _error: None)
+            self.runner.call(peer, Op.GOSSIP, [{"entries": entries}], RESPONSE_MS)
         raise RefusedError(f"{lacking[0].name} was removed, and the caller does not know that yet", code="view-differs")
 
     def ask_everybody(self, done: Callable[[], None]) -> None:
         """Exchange entries with all peers that can be reached. Call ``done()`` when each has responded or failed."""
-        peers = self.cluster.linked_peers()
-        left = len(peers)
-
-        def one() -> None:
-            nonlocal left
-            left -= 1
-            if left == 0:
-                done()
-
-        for peer in peers:
-            self._exchange(peer, one)
-        if not peers:
-            done()
+        self._exchange(self.cluster.linked_peers(), done)
 
     def mark_removed(self, entry: Entry, done: Callable[[bool], None]) -> None:
         """Mark a dead node as permanently removed. When that is on the disk, call `tell_removed` with *done*."""
@@ -149,10 +143,12 @@ class Gossip(BackgroundTask):
         """
         members = self.cluster.membership.entries
         peers = [peer for peer in self.cluster.linked_peers() if members[peer.id].member]
-        fields = [{"entries": [removed.to_wire()]}]
-        self.runner.call_all(
-            peers, Op.GOSSIP, fields, TELL_MS, lambda answered: done(2 * (answered + 1) > len(peers) + 1)
-        )
+        requests = {peer: [{"entries": [removed.to_wire()]}] for peer in peers}
+
+        def told(responses: Responses) -> None:
+            done(2 * (len(responses.results) + 1) > len(peers) + 1)
+
+        self.runner.ask_all(Op.GOSSIP, requests, TELL_MS, told)
 
     def _compare_hashes(self, peer: Peer) -> None:
         def done(result: Any, _error: DynafastError | None) -> None:
@@ -160,35 +156,32 @@ class Gossip(BackgroundTask):
                 self.cluster.learn([])  # writes the entries that the store has refused so far
                 self.runner.component(Incarnations).heard()
             elif peer.link is not None:
-                self._exchange(peer)
+                self._exchange([peer])
 
         # Earlier releases take this for an empty delivery of entries. Their response lacks "same".
         self.runner.call(peer, Op.GOSSIP, [{"hash": self.cluster.membership.hash, "entries": []}], RESPONSE_MS, done)
 
-    def _exchange(self, peer: Peer, then: Callable[[], None] = lambda: None) -> None:
-        def done(result: Any, error: DynafastError | None) -> None:
-            try:
-                self.runner.admission.absorb(lambda: take(result, error))
-            finally:
-                then()
-
-        def take(result: Any, error: DynafastError | None) -> None:
-            if error is not None or not isinstance(result, dict):
-                return  # a later exchange asks again
-            self._take(result.get("entries", []))
-            self.runner.component(Incarnations).heard()
-            want = result.get("want")
-            wanted = [
-                self.cluster.membership.entries[id].to_wire()
-                for id in (want if isinstance(want, list) else [])
-                if isinstance(id, bytes) and id in self.cluster.membership.entries
-            ]
-            if wanted:
-                self.runner.call(peer, Op.GOSSIP, [{"entries": wanted}], RESPONSE_MS, lambda _result, _error: None)
+    def _exchange(self, peers: list[Peer], then: Callable[[], None] = lambda: None) -> None:
+        def heard(peer: Peer, result: Any, _error: DynafastError | None) -> None:
+            self.runner.admission.absorb(partial(self._take_differences, peer, result))
 
         membership = self.cluster.membership
-        message = {"digests": membership.digests(), "removed": membership.removed_hash}
-        self.runner.call(peer, Op.GOSSIP, [message], RESPONSE_MS, done)
+        requests = {peer: [{"digests": membership.digests(), "removed": membership.removed_hash}] for peer in peers}
+        self.runner.ask_all(Op.GOSSIP, requests, RESPONSE_MS, lambda _responses: then(), heard=heard)
+
+    def _take_differences(self, peer: Peer, result: Any) -> None:
+        if not isinstance(result, dict):
+            return  # a later exchange asks again
+        self._take(result.get("entries", []))
+        self.runner.component(Incarnations).heard()
+        want = result.get("want")
+        wanted = [
+            self.cluster.membership.entries[id].to_wire()
+            for id in (want if isinstance(want, list) else [])
+            if isinstance(id, bytes) and id in self.cluster.membership.entries
+        ]
+        if wanted:
+            self.runner.call(peer, Op.GOSSIP, [{"entries": wanted}], RESPONSE_MS)
 
     def _take(self, entries: object) -> bool:
         if not isinstance(entries, list):

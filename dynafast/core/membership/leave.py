@@ -15,6 +15,7 @@ from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.packing import pack
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
@@ -132,12 +133,12 @@ class Leave(BackgroundTask):
             return
         self._telling = True
 
-        def told(answered: int) -> None:
-            if answered:
+        def told(responses: Responses) -> None:
+            if responses.results:
                 cluster.end("left")
             else:
                 self._telling = False
 
         gone = [entry for _, entry in sorted(cluster.membership.entries.items()) if not entry.member]
         news = [entry.to_wire() for entry in gone if entry.id != cluster.own.id] + [cluster.published.to_wire()]
-        self.runner.call_all(cluster.linked_peers(), Op.GOSSIP, [{"entries": news}], TELL_MS, told)
+        self.runner.ask_all(Op.GOSSIP, {peer: [{"entries": news}] for peer in cluster.linked_peers()}, TELL_MS, told)

@@ -31,6 +31,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, is_node_id
@@ -225,7 +226,7 @@ class MemberChanges(BackgroundTask):
         self._check_hosts(entry, "leave")
         self._undecided += 1
         self._departures += 1
-        self._ask_all("leave", entry, permitted, reachable_suffice=False)
+        self._ask_permits("leave", entry, permitted, reachable_suffice=False)
 
     def _stay(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """STAY [name] -> {}: cancel a departure. For a member that is not leaving, this succeeds and does nothing."""
@@ -311,7 +312,7 @@ class MemberChanges(BackgroundTask):
             else:
                 # A replacement does not change the number of hosts, so it cannot clash with the change of another node.
                 kind = "accept-loss" if accept_loss else "replace" if replaced else "remove"
-                self._ask_all(kind, entry, permitted, reachable_suffice=replaced or accept_loss)
+                self._ask_permits(kind, entry, permitted, reachable_suffice=replaced or accept_loss)
 
         self._ping(entry, silent)
 
@@ -403,7 +404,7 @@ class MemberChanges(BackgroundTask):
         def heard(_result: object, error: DynafastError | None) -> None:
             done(answers=error is None or runner.progress.flows[peer.id].moved_ns > sent_ns)
 
-        runner.requests.call(peer, Op.PING, [], timeout_ms=PING_MS, done=heard)  # fixed: an operator waits
+        runner.call(peer, Op.PING, [], PING_MS, heard, fixed=True)  # an operator waits
 
     # ---- permits
 
@@ -440,7 +441,7 @@ class MemberChanges(BackgroundTask):
             code="too-few-hosts",
         )
 
-    def _ask_all(self, kind: str, entry: Entry, done: Done, *, reachable_suffice: bool) -> None:
+    def _ask_permits(self, kind: str, entry: Entry, done: Done, *, reachable_suffice: bool) -> None:
         """Ask all members for their permits, this node first.
 
         Args:
@@ -463,14 +464,12 @@ class MemberChanges(BackgroundTask):
         asked = [cluster.peers[id] for id in members if cluster.peers[id].link is not None]
         total = len(members) + (1 if entry.id == cluster.own.id else 2)
         needed = 1 if reachable_suffice else total // 2 + 1 if kind == "leave" else (total + 1) // 2
-        left = {peer.id for peer in asked}
-        given = 1
-        refusal: RequestError | None = None
 
-        def conclude() -> None:
-            if left:
-                return
-            error = refusal
+        def conclude(responses: Responses) -> None:
+            given = 1 + len(responses.results)
+            refusals = (error for error in responses.errors.values() if isinstance(error, RequestError))
+            # A full disk is no objection.
+            error = next((refusal for refusal in refusals if refusal.code != "store-error"), None)
             if error is None and given < needed:
                 error = RefusedError(
                     f"only {given} of {total} members agree, and {needed} are needed: the others cannot be reached",
@@ -481,28 +480,13 @@ class MemberChanges(BackgroundTask):
                 self._release(entry.id)
             done(error)
 
-        def answered(id: bytes) -> Callable[[Any, DynafastError | None], None]:
-            def take(_result: Any, error: DynafastError | None) -> None:
-                nonlocal given, refusal
-                left.discard(id)
-                if error is None:
-                    given += 1
-                elif isinstance(error, RequestError) and error.code != "store-error":  # a full disk is no objection
-                    refusal = refusal or error
-                conclude()
-
-            return take
-
-        if not asked:
-            conclude()
-        for peer in asked:
-            self.runner.call(peer, Op.PERMIT, [kind, entry.id], PERMIT_MS, answered(peer.id))
+        self.runner.ask_all(Op.PERMIT, {peer: [kind, entry.id] for peer in asked}, PERMIT_MS, conclude)
 
     def _release(self, subject: bytes) -> None:
         if self._permit == (self.cluster.own.id, subject):
             self._keep_permit(None)
         for peer in self.cluster.linked_peers():
-            self.runner.call(peer, Op.UNPERMIT, [subject], PERMIT_MS, lambda _result, _error: None)
+            self.runner.call(peer, Op.UNPERMIT, [subject], PERMIT_MS)
 
     def _permit_asked(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """PERMIT [kind, node id] -> null."""

@@ -88,7 +88,7 @@ class Channels(BackgroundTask):
                     self._pass_on(peer, [None, None], MESSAGE)
             elif peer.id in self._owed_goodbye and not self._in_flight.get(peer.id):
                 self._owed_goodbye.discard(peer.id)
-                self.runner.call(peer, Op.GOODBYE, [], GOODBYE_MS, lambda _result, _error: None)
+                self.runner.call(peer, Op.GOODBYE, [], GOODBYE_MS)
 
     def _hear_goodbye(self, connection: Connection, id: int, _fields: list[Any]) -> None:
         """GOODBYE [] -> null."""

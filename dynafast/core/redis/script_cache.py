@@ -132,7 +132,7 @@ class ScriptCache(RequestHandler):
         for group, scripts in self._groups.items():
             if group.is_loaded and self.cluster.knows(peer, Op.SCRIPTS):
                 offer = ["offer", list(group), list(scripts)]
-                self.runner.call(peer, Op.SCRIPTS, offer, COPY_MS, lambda _result, _error: None)
+                self.runner.call(peer, Op.SCRIPTS, offer, COPY_MS)
         self._copy_next()
 
     def _note_offer(self, group: Group, digests: list[bytes], sender: bytes) -> None:

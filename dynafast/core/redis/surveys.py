@@ -4,11 +4,11 @@ No command waits for a suspected peer.
 """
 
 from collections.abc import Callable, Generator
-from functools import partial
 from typing import Any, TypeGuard
 
 from dynafast._ext.data.values import CommandError
 from dynafast._ext.request.view import Peer
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.redis.steps import Survey
@@ -59,17 +59,13 @@ class Surveys:
 
     def run(self, survey: Survey, done: Callable[[Results], None]) -> None:
         """Do the step that `ask` has yielded. Call *done* once each peer has responded or failed."""
-        results: Results = {}
-        awaited = set(survey.peers)
 
-        def hear(id: bytes, result: object, error: DynafastError | None) -> None:
+        def heard(_peer: Peer, _result: object, _error: DynafastError | None) -> None:
             self._in_flight -= 1
-            awaited.remove(id)
-            if error is None:
-                results[id] = result
-            if not awaited:
-                done(results)
 
-        self._in_flight += len(awaited)
-        for id in survey.peers:
-            self._runner.call(self._cluster.peers[id], survey.op, survey.fields, RESPONSE_MS, partial(hear, id))
+        def conclude(responses: Responses) -> None:
+            done({peer.id: result for peer, result in responses.results.items()})
+
+        requests = {self._cluster.peers[id]: survey.fields for id in survey.peers}
+        self._in_flight += len(requests)
+        self._runner.ask_all(survey.op, requests, RESPONSE_MS, conclude, heard=heard)

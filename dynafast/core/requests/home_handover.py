@@ -17,16 +17,16 @@ update. Each region has homes of its own, so only the members of this node's reg
 """
 
 from enum import IntEnum
-from functools import partial
 from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.doubt import LEASE_NS
 from dynafast.core.health.hint_reports import HintReports
-from dynafast.errors import BadRequestError, DynafastError
+from dynafast.errors import BadRequestError, DynafastError, NotReachedError
 from dynafast.limits import HOME_CLAIM_MAX_MS, RANK_ONCE_FORMAT
 from dynafast.protocol import Op, is_uint
 
@@ -59,7 +59,7 @@ class Handover(BackgroundTask):
         self._claims: dict[int, int] = {}  # partition -> since when
         self._new: dict[int, int] = {}  # likewise
         self._unopposed: set[int] = set()  # the claims in the HOME requests in flight to which nobody has objected
-        self._awaited: set[Peer] = set()  # who has yet to respond to those requests; a new set each time
+        self._responses: Responses | None = None  # to the latest of those requests
         self._started_ns: int | None = None
 
     def ops(self) -> Ops:
@@ -86,8 +86,8 @@ class Handover(BackgroundTask):
                 self._enter(partition, Tenure.CLAIMED)
         self._homes.lease_ns = now_ns + LEASE_NS
         self._follow_view()
-        if self._awaited:
-            self._skip_unreachable()
+        if self._responses is not None and self._responses.awaited:
+            _skip_unreachable(self._responses)
         if self._claims:
             self._grant(_overdue(self._claims, now_ns))
             # A node that has just started may have no connection to the present home yet.
@@ -140,32 +140,22 @@ class Handover(BackgroundTask):
             self._enter(partition, Tenure.NEW)
 
     def _ask(self) -> None:
-        if self._awaited or not self._claims:
+        if not self._claims or (self._responses is not None and self._responses.awaited):
             return
         peers = [peer for peer in self.cluster.local_view.peers if peer.usable and not peer.me]
         claims = sorted(self._claims)
         self._unopposed = set(claims)
-        self._awaited = awaited = set(peers)
-        for peer in peers:
-            self.runner.call(peer, Op.HOME, [claims], PATIENCE_NS // 1_000_000, partial(self._hear, awaited, peer))
-        if not peers:
-            self._grant(set(claims))
+        requests = {peer: [claims] for peer in peers}
+        self._responses = self.runner.ask_all(Op.HOME, requests, HOME_CLAIM_MAX_MS, self._conclude, heard=self._hear)
 
-    def _skip_unreachable(self) -> None:
-        """Stop waiting for the members that have become unreachable since they were asked."""
-        for peer in [peer for peer in self._awaited if not peer.usable]:
-            self._hear(self._awaited, peer, None, None)
-
-    def _hear(self, awaited: set[Peer], peer: Peer, objections: Any, _error: DynafastError | None) -> None:
-        if peer not in awaited:
-            return
+    def _hear(self, peer: Peer, objections: Any, _error: DynafastError | None) -> None:
         if _are_partitions(objections):
             self._unopposed.difference_update(objections)
         elif peer.usable:
             self._unopposed.clear()
-        awaited.remove(peer)
-        if not awaited:
-            self._grant(set(self._unopposed))
+
+    def _conclude(self, _responses: Responses) -> None:
+        self._grant(set(self._unopposed))
 
     def _respond(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """HOME [partitions] -> those of them to which this node objects."""
@@ -177,6 +167,12 @@ class Handover(BackgroundTask):
         if self.runner.requests.enabled_format >= RANK_ONCE_FORMAT:
             self._follow_view()
         return self._own | self.runner.requests.updating()
+
+
+def _skip_unreachable(responses: Responses) -> None:
+    """Stop waiting for the members that have become unreachable since they were asked."""
+    for peer in [peer for peer in responses.awaited if not peer.usable]:
+        responses.add(peer, None, NotReachedError(f"{peer.name} cannot be reached"))
 
 
 def _overdue(since: dict[int, int], now_ns: int) -> set[int]:

@@ -17,7 +17,8 @@ from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.conversation import Await, Conversation, Conversations, Step
+from dynafast.core.background.conversation import AskAll, Conversation, Conversations, Step
+from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.timekeeper import Timekeeper
@@ -36,7 +37,7 @@ class Horizon(RequestHandler):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._conversations = Conversations(runner, 1, urgent=True)
+        self._conversations = Conversations(runner, 1, urgent=True, response_ms=RESPONSE_MS)
         self._waiting: list[tuple[Connection, int]] = []
         self._found: tuple[int, int] | None = None  # the time in milliseconds, and its era
         self._stale_ns = 0  # from when on that must be found again
@@ -86,22 +87,8 @@ class Horizon(RequestHandler):
 
     def _ask_all(self, peers: list[Peer], step: str) -> Generator[Step, Any, list[Statement]]:
         """Have all members take a step at once. The statement of one that has failed is empty."""
-        statements: list[Statement] = []
-
-        def begin(done: Callable[[None], None]) -> None:
-            def heard(result: object, _error: DynafastError | None = None) -> None:
-                statements.append(result if isinstance(result, dict) else {})
-                if len(statements) == len(peers):
-                    done(None)
-
-            for peer in peers:
-                if peer.me:
-                    self._take(step, heard)
-                else:
-                    self.runner.call(peer, Op.PROMISE, [step], RESPONSE_MS, heard)
-
-        yield Await(begin)
-        return statements
+        responses: Responses = yield AskAll(Op.PROMISE, {peer: [step] for peer in peers}, own=partial(self._take, step))
+        return [result if isinstance(result := responses.results.get(peer), dict) else {} for peer in peers]
 
     # ---- every member
 
@@ -109,16 +96,17 @@ class Horizon(RequestHandler):
         """PROMISE [step] -> {members, era}, with `time_ms` for the step ``time``, and `hints` for ``hints``."""
         if fields[0] not in ("time", "hints"):
             raise BadRequestError("PROMISE must be [time or hints]")
-        self._take(fields[0], partial(connection.reply, id))
+        self._take(fields[0], lambda statement, _error: connection.reply(id, statement))
 
-    def _take(self, step: str, done: Callable[[Statement], None]) -> None:
-        statement, clock = self._statement(), self.cluster.clock
+    def _take(self, step: str, respond: Respond) -> None:
+        statement = self._statement()
         if step == "hints":
-            done(statement | {"hints": bool(self.cluster.replica.hints.pending)})
-        elif clock.verified:
-            self._save_clock(partial(done, statement | {"time_ms": clock.steady_ms}), partial(done, statement))
+            respond(statement | {"hints": bool(self.cluster.replica.hints.pending)}, None)
+        elif self.cluster.clock.verified:
+            promise = statement | {"time_ms": self.cluster.clock.steady_ms}
+            self._save_clock(partial(respond, promise, None), partial(respond, statement, None))
         else:
-            done(statement)
+            respond(statement, None)
 
     def _save_clock(self, saved: Callable[[], None], failed: Callable[[], None]) -> None:
         try:

@@ -112,7 +112,7 @@ class Seating:
         cluster, (partition, seat, _) = self._cluster, transfer.claimed
         transfer.claimed = None
         for id in sorted({*cluster.seats.holders(partition), *cluster.targets(partition)} - {cluster.own.id}):
-            self._runner.call(cluster.peers[id], Op.UNCLAIM, [[[partition, seat]]], RESPONSE_MS, lambda *_: None)
+            self._runner.call(cluster.peers[id], Op.UNCLAIM, [[[partition, seat]]], RESPONSE_MS)
 
     def confirm(self, transfers: list[Transfer]) -> None:
         """Ask for consents once more before a claimed seat is taken: they may have lapsed during a long comparison."""
