@@ -10,14 +10,16 @@ that its CHECK has reported as finished.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.responses import ROOTS_MAX, roots_of
-from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError
+from dynafast.errors import OverloadedError, PeerProtocolError
 from dynafast.protocol import Op, is_uint
 
 TIME_NS = 8_000_000_000  # how long a check may take, of the 10 s that its response may take
@@ -42,7 +44,7 @@ class Check:
         self.divergent = set(self.unclean)  # partitions in which the replicas that responded differ
         self.unreachable: set[str] = set()  # names of the nodes that did not respond
         self.hints = 0  # how many hints wait, on all members together
-        self._awaited = 0
+        self._awaited = 0  # groups of requests in this pass
         self._knew_targets = False  # whether the view was current when the pass began
         self._failed: set[str] = set()
         self._counted = 0
@@ -68,62 +70,47 @@ class Check:
         """Ask every member for its hints, and every target for the roots of the partitions that are not clean yet."""
         cluster = self.cluster
         self.next_ns, self._knew_targets = 0, cluster.is_current
-        self._seen, self._failed, self._counted = {}, set(), 0
+        self._seen = {}
+        self._failed = set()
         by_target: dict[bytes, list[int]] = {}
         for partition in sorted(self.unclean):
             for target in cluster.targets(partition):
                 by_target.setdefault(target, []).append(partition)
-        self._awaited = 1  # for this method, which ends with `_came`
-        for entry in cluster.membership.members():
-            partitions = by_target.get(entry.id, [])
-            if entry.id == cluster.own.id:
-                own = [(cluster.replica.trees.root(p), cluster.view.own[p]) for p in partitions]
-                self._saw(entry.id, partitions, own)
-                self._counted += sum(count for count, _ in cluster.replica.hints.pending.values())
-                continue
-            peer = cluster.peers[entry.id]
-            for first in range(0, len(partitions), ROOTS_MAX):
-                self._ask_roots(peer, partitions[first : first + ROOTS_MAX])
-            self._ask_hints(peer)
-        self._came()
+        own = by_target.get(cluster.own.id, [])
+        self._saw(cluster.own.id, own, [(cluster.replica.trees.root(p), cluster.view.own[p]) for p in own])
+        self._counted = sum(count for count, _ in cluster.replica.hints.pending.values())
+        others = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
+        firsts = range(0, len(self.unclean), ROOTS_MAX)
+        self._awaited = len(firsts) + 1
+        for first in firsts:
+            shares = {peer: by_target.get(peer.id, [])[first : first + ROOTS_MAX] for peer in others}
+            requests: dict[Peer, list[Any]] = {peer: [partitions] for peer, partitions in shares.items() if partitions}
+            heard = partial(self._take_roots, shares)
+            # The timeouts are fixed, since an operator waits.
+            self.runner.ask_all(Op.ROOTS, requests, RESPONSE_MS, self._came, heard=heard, fixed=True)
+        requests = {peer: [None] for peer in others}
+        self.runner.ask_all(Op.STATUS, requests, RESPONSE_MS, self._came, heard=self._take_hints, fixed=True)
 
-    def _ask_roots(self, peer: Peer, partitions: list[int]) -> None:
-        def take(result: object) -> None:
-            self._saw(peer.id, partitions, roots_of(result, len(partitions)))
+    def _take_roots(self, shares: dict[Peer, list[int]], peer: Peer, result: object, _error: object) -> None:
+        try:
+            self._saw(peer.id, shares[peer], roots_of(result, len(shares[peer])))
+        except PeerProtocolError:
+            self._failed.add(peer.name)
 
-        self._call(peer, Op.ROOTS, [partitions], take)
-
-    def _ask_hints(self, peer: Peer) -> None:
-        def take(result: object) -> None:
-            match result:
-                case {"hints": [*rows]}:
-                    self._counted += sum(_count(row) for row in rows)
-                case _:
-                    raise PeerProtocolError("a response to STATUS must list hints")
-
-        self._call(peer, Op.STATUS, [None], take)
-
-    def _call(self, peer: Peer, op: Op, fields: list[Any], take: "Callable[[object], None]") -> None:
-        self._awaited += 1
-
-        def done(result: Any, error: DynafastError | None) -> None:
-            try:
-                if error is not None:
-                    raise error
-                take(result)
-            except DynafastError:
+    def _take_hints(self, peer: Peer, status: object, _error: object) -> None:
+        match status:
+            case {"hints": [*rows]} if all(isinstance(row, dict) and is_uint(row.get("count")) for row in rows):
+                self._counted += sum(row["count"] for row in rows)
+            case _:
                 self._failed.add(peer.name)
-            self._came()
-
-        self.runner.requests.call(peer, op, fields, timeout_ms=RESPONSE_MS, done=done)  # fixed: an operator waits
 
     def _saw(self, node: bytes, partitions: list[int], responses: list[tuple[int | None, int]]) -> None:
         for partition, (root, seats) in zip(partitions, responses, strict=True):
             is_known = self.cluster.seats.serves(node, partition)
             self._seen.setdefault(partition, []).append((root, seats if is_known else 0))
 
-    def _came(self) -> None:
-        """Count a response that has arrived, or never will. After the last one, find out what is clean."""
+    def _came(self, _responses: Responses) -> None:
+        """Count a group of requests that has ended. After the last one, find out what is clean."""
         self._awaited -= 1
         if self._awaited:
             return
@@ -139,13 +126,6 @@ class Check:
             elif not self.unreachable:  # the targets have changed meanwhile
                 self.divergent.add(partition)
         self.next_ns = self.runner.now_ns + AGAIN_NS
-
-
-def _count(row: object) -> int:
-    match row:
-        case {"count": count} if is_uint(count):
-            return count
-    raise PeerProtocolError("hints in a response to STATUS must have a count")
 
 
 class Checks(BackgroundTask):
