@@ -102,7 +102,10 @@ cdef class RequestBudget:
     cdef double rate                # units that finish in a nanosecond
     cdef int64_t rated_ns           # when that was last updated
     cdef Py_ssize_t finished        # units since then
+    cdef object marks               # deque of (`begun`, time) at those ticks whose work has not all finished
+    cdef int64_t delay_ns           # how long work has been seen to stay in flight; the longest of the present surge
     cdef bint admits(self, Connection conn, int64_t timeout_ms) except -1
+    cdef bint is_full(self, Connection conn, int64_t patience_ns) noexcept
     cdef bint hold_back(self, Connection conn, list queue) except -1
     cdef bint is_too_late(self, int64_t waited_ns, int64_t timeout_ms, int64_t now_ns) noexcept
     cdef void charge(self, MemoryAccount conn, Py_ssize_t units) noexcept
@@ -111,7 +114,8 @@ cdef class RequestBudget:
     cdef bint may_unpark(self) noexcept
     cdef int next_round(self, int64_t now_ns) except -1
     cdef void adapt(self, int64_t took_ns) noexcept
-    cdef void tick(self, int64_t now_ns) noexcept
+    cdef int tick(self, int64_t now_ns) except -1
+    cdef int64_t age_in_flight(self, int64_t now_ns) except -1
     cdef dict shown(self, int64_t now_ns)
 
 

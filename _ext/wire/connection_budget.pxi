@@ -9,13 +9,16 @@
 #   So while there are other clients, one that uses a quarter of the allowance by itself ends the round.
 # * Peers and disks. By Little's law, the units in flight divided by the rate at which they finish is the time that a
 #   new request will take. It begins if that is under half of its timeout. A fixed bound would cap the throughput
-#   between zones and on slow disks.
+#   between zones and on slow disks. But that rate is the node's capacity only while there is a queue. Otherwise it is
+#   just the recent demand, which says nothing about a burst. So a burst begins whatever the rate is, until the work in
+#   flight has really been there for half of the timeout.
 #
 # Waiting connections take turns by start-time fair queuing (Goyal et al., 1996): the one that has been served least
 # goes first. So a light client passes a heavy one, and heavy ones get equal shares.
 #
 # Requests of peers never wait here, because some node has admitted them already.
 
+from collections import deque
 from heapq import heappop, heappush
 
 cimport cython
@@ -31,6 +34,8 @@ cdef enum:
     STREAK_MIN = 2 * QUANTUM        # units that one connection may begin in each round, whatever the allowance is
     SHARED_NS = 100_000_000         # for how long a client counts as present after its request
     IN_FLIGHT_MIN = 512             # units that may be in flight whatever the rate is
+    BURST_MAX = 4096                # units that may be in flight as long as they show no queue
+    STRAGGLERS = 128                # units that may be slow for reasons of their own, and so show no queue
     FEW = 4                         # requests that a connection may have in flight even if those of others are stuck
     RATE_NS = 500_000_000           # over which the rate is averaged
     SURGE_NS = 100_000_000          # a queue that empties within this time is a burst, and nothing is refused
@@ -51,6 +56,7 @@ cdef class RequestBudget:
         self.allowance = self.left = ALLOWANCE_MAX
         self.allowance_min, self.in_flight_min = ALLOWANCE_MIN, IN_FLIGHT_MIN
         self.waiting, self.parked = [], []
+        self.marks = deque()
         self.virtual = QUANTUM
 
     # ---- one request
@@ -62,9 +68,18 @@ cdef class RequestBudget:
         if self.left <= 0 or (self.waiting and conn.served >= self.virtual + QUANTUM):
             reached("request-waits-for-its-turn")
             return self.hold_back(conn, self.waiting)
-        if conn.admitted >= FEW and self.in_flight >= self.in_flight_min + self.rate * timeout_ms * 500_000:
+        if conn.admitted >= FEW and self.is_full(conn, timeout_ms * 500_000):
             return self.hold_back(conn, self.parked)
         return True
+
+    cdef bint is_full(self, Connection conn, int64_t patience_ns) noexcept:
+        """Whether the work in flight would hold up a request of *conn* for more than *patience_ns*."""
+        if self.in_flight < self.in_flight_min + self.rate * patience_ns:
+            return False
+        if self.delay_ns >= patience_ns:
+            return True
+        # Nothing shows a queue yet. A burst still waits before it reaches the limits at which requests are refused.
+        return self.in_flight >= BURST_MAX or conn.outstanding >= OUTSTANDING_MAX // 2
 
     cdef bint hold_back(self, Connection conn, list queue) except -1:
         conn.waits = True
@@ -143,11 +158,24 @@ cdef class RequestBudget:
         cdef Py_ssize_t most = min(<Py_ssize_t>ALLOWANCE_MAX, self.allowance + self.allowance // 8)
         self.allowance = max(self.allowance_min, min(fitting, most))
 
-    cdef void tick(self, int64_t now_ns) noexcept:
-        """Update the rate. Parked connections get a look even if nothing finishes, so that refusals come in time."""
+    cdef int tick(self, int64_t now_ns) except -1:
+        """Update the estimates. Parked connections get a look even if nothing finishes, so refusals come in time."""
+        cdef int64_t age_ns = self.age_in_flight(now_ns)
+        # Holding requests back shortens the queue. That must not count as its end while they still wait.
+        self.delay_ns = max(self.delay_ns, age_ns) if self.surge_ns else age_ns
         self.rate = (self.rate * RATE_NS + self.finished) / (RATE_NS + now_ns - self.rated_ns)
         self.finished, self.rated_ns = 0, now_ns
         self.freed = len(self.parked)
+        return 0
+
+    cdef int64_t age_in_flight(self, int64_t now_ns) except -1:
+        """Return how long the oldest work has been in flight at least, if work finishes in the order of its start."""
+        cdef uint64_t accounted_for = self.begun - self.in_flight + STRAGGLERS
+        while self.marks and self.marks[0][0] <= accounted_for:
+            self.marks.popleft()
+        if self.begun > (self.marks[len(self.marks) - 1][0] if self.marks else accounted_for):
+            self.marks.append((self.begun, now_ns))
+        return now_ns - self.marks[0][1] if self.marks else 0
 
     cdef dict shown(self, int64_t now_ns):
         """Return what STATUS shows."""

@@ -15,6 +15,7 @@ from tests.oracle import resp
 
 ALLOWANCE = 32
 IN_FLIGHT_MIN = 512
+BURST_MAX = 4096
 KIB = 1024
 NUMBERS = count(1)
 
@@ -272,21 +273,63 @@ def test_a_waiting_connection_is_read_ahead_up_to_a_bound(member):
 # ---- what is in flight
 
 
+def send_puts(pipes, each, ids, value=b"value", **options):
+    for pipe in pipes:
+        send(pipe, [put(next(ids), value, **options) for _ in range(each)])
+
+
 def test_a_node_whose_disk_hangs_begins_no_more_and_refuses_in_time(cluster):
-    member = cluster.members[0]
+    member, ids = cluster.members[0], count(1)
     member.syncing = False
     pipes = [cluster.client(0) for _ in range(4)]
-    for number, pipe in enumerate(pipes):
-        send(pipe, [put(1000 * number + id, timeout=4000) for id in range(1, 601)])
-    assert member.node.coordinator.budget.in_flight == IN_FLIGHT_MIN + 3 * 4
+    send_puts(pipes, 150, ids, timeout=4000)
+    run_ms(cluster, 2100)
+    send_puts(pipes, 450, ids, timeout=4000)
+    assert member.node.coordinator.budget.in_flight == 600
     light = cluster.client(0)
     send(light, [get(1)])
     assert outcomes(light) == {"ok": 1}
     run_ms(cluster, 1100)
     member.syncing = True
     run_ms(cluster, 50)
-    assert sum(map(outcomes, pipes), Counter()) == {"ok": 524, "overloaded": 2400 - 524}
+    assert sum(map(outcomes, pipes), Counter()) == {"ok": 600, "overloaded": 1800}
     assert member.node.coordinator.budget.in_flight == 0
+
+
+@pytest.mark.parametrize(("each", "size"), [(50, 64 * KIB), (400, 10)])
+@pytest.mark.parametrize("stall_ms", [200, 400])
+def test_an_idle_node_with_a_slow_quorum_serves_a_burst(cluster, each, size, stall_ms):
+    member, ids = cluster.members[0], count(1)
+    pipes = [cluster.client(0) for _ in range(4)]
+    for _ in range(2):
+        member.syncing = False
+        send_puts(pipes, each, ids, bytes(size), timeout=500)
+        run_ms(cluster, stall_ms)
+        member.syncing = True
+        run_ms(cluster, 2000)
+        assert sum(map(outcomes, pipes), Counter()) == {"ok": 4 * each}
+
+
+def test_a_few_stuck_requests_are_no_queue(cluster):
+    member, ids = cluster.members[0], count(1)
+    member.syncing = False
+    pipes = [cluster.client(0) for _ in range(4)]
+    send_puts(pipes, 10, ids)
+    run_ms(cluster, 1000)
+    send_puts(pipes, 200, ids, timeout=500)
+    assert member.node.coordinator.budget.in_flight == 840
+
+
+@pytest.mark.parametrize("connections", [1, 12])
+def test_a_burst_beyond_the_limits_waits_instead_of_being_refused(cluster, connections):
+    member = cluster.members[0]
+    member.syncing = False
+    pipes = [cluster.client(0) for _ in range(connections)]
+    send_puts(pipes, 1100, count(1))
+    assert member.node.coordinator.budget.in_flight <= BURST_MAX + 4 * connections
+    member.syncing = True
+    run_ms(cluster, 500)
+    assert sum(map(outcomes, pipes), Counter()) == {"ok": 1100 * connections}
 
 
 @pytest.mark.parametrize("slow", ["zones", "disk"])
