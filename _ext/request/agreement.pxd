@@ -2,7 +2,8 @@
 
 from libc.stdint cimport int64_t, uint64_t
 
-from dynafast._ext.data.atomic cimport Register
+from dynafast._ext.data.atomic cimport ChangeOutcome, Register
+from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.outcomes cimport OutcomeLog
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.ballot cimport ChangeRequest
@@ -17,6 +18,7 @@ cdef class Proposer:
     cdef dict logs                  # object key -> `OutcomeLog`, for the busy ones
     cdef int64_t pruned_ns          # when idle logs were last dropped
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1
+    cdef bint is_agreeing(self, bytes object_key) except -1
     cdef bint leads(self, bytes object_key, Record own) except -1
     cdef bint follows(self, bytes object_key) except -1
     cdef int count_relayed(self, bytes object_key) except -1
@@ -27,4 +29,5 @@ cdef class Proposer:
 
 cdef Register readable(Record record, uint64_t now)
 cdef Register apply_change(ChangeRequest request, Register register, uint64_t now, uint64_t epoch, OutcomeLog log)
+cdef ChangeOutcome outcome_without_effect(Change change, Register register, uint64_t now, uint64_t epoch)
 cdef bint release(Proposer proposer, bytes object_key) except -1

@@ -29,6 +29,7 @@ from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.atomic cimport (
     KEPT_MS,
     STEPS,
+    ChangeOutcome,
     Register,
     accepted,
     is_decided,
@@ -101,6 +102,19 @@ cdef Register apply_change(ChangeRequest request, Register register, uint64_t no
     return request.outcome.register
 
 
+cdef ChangeOutcome outcome_without_effect(Change change, Register register, uint64_t now, uint64_t epoch):
+    """Return the outcome of a change that leaves *register* as it is; None if the change needs an agreement.
+
+    A retry needs one, since the state must list its outcome. So does a change that is older than that list.
+    """
+    cdef uint64_t floor = _floor(change, now, epoch)
+    cdef ChangeOutcome outcome
+    if change.sent < max(floor, register.forgotten):
+        return None
+    outcome = register.apply(change, now, floor)
+    return outcome if outcome.register is register else None
+
+
 cdef uint64_t _floor(Change change, uint64_t now, uint64_t epoch) noexcept:
     """Return the time before which a change is late: GC may have taken its traces, or its TTL is used up."""
     cdef uint64_t age = max_age(change.ttl_ms)
@@ -139,6 +153,11 @@ cdef class Proposer:
         agreement.queue.waiting.append(request)
         request.awaited = agreement
         return agreement.advance() if agreement.step is None else 0
+
+    cdef bint is_agreeing(self, bytes object_key) except -1:
+        """Whether this node has an agreement about a key in flight."""
+        cdef Agreement agreement = self.agreements.get(object_key)
+        return agreement is not None and agreement.step is not None
 
     cdef bint leads(self, bytes object_key, Record own) except -1:
         """Whether this node's record *own* is from its last agreement, whose promise will serve the next change."""

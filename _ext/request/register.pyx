@@ -21,6 +21,7 @@ from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, no_majority, relays_writes, silent_last
+from dynafast._ext.request.responder cimport shows_after_sync
 from dynafast._ext.request.table cimport (
     ATOMIC_CHANGING,
     ATOMIC_READING,
@@ -48,6 +49,7 @@ cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
 cdef tuple _LISTED_REFUSALS = ("conflict", "fenced", "not-a-number")    # these hold for all copies of a change
 
 include "register_alone.pxi"
+include "register_no_effect.pxi"
 
 
 cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, bytes key, Change change) except -1:
@@ -95,11 +97,10 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
 
 
 cdef int _ask_seats(Proposer proposer, ChangeRequest request, int64_t read_ns) except -1:
-    return proposer.agree(request.object_key, request) if request.change.name else _read(proposer, request, read_ns)
-
-
-cdef int _read(Proposer proposer, ChangeRequest request, int64_t read_ns) except -1:
-    cdef AtomicRead read = AtomicRead.__new__(AtomicRead)
+    cdef AtomicRead read
+    if request.change.name and not _begins_as_read(proposer, request):
+        return proposer.agree(request.object_key, request)
+    read = AtomicRead.__new__(AtomicRead)
     read.proposer, read.request, read.read_ns = proposer, request, read_ns
     return read.begin()
 
@@ -133,6 +134,8 @@ cdef class AtomicRead(Ballot):
     Otherwise a change is in flight, or only half done. Then the read joins the next agreement about the key.
 
     It asks no more nodes than a majority needs, the fastest first, and the others only if those are late or differ.
+
+    A change that seems to have no effect begins as such a read. It joins if it has one on the state of the majority.
 
     A read for update joins an agreement at once, unless the change that follows needs no new promise.
     """
@@ -174,8 +177,8 @@ cdef class AtomicRead(Ballot):
         self.ask_others()
         me = self.place(table.me)
         self.records[me] = self.own
-        if injected("read-unflushed"): return self.heard(me, table.view.mine(self.partition), self.own)
-        if self.object_key in table.replica.unsynced:
+        if injected("no-effect-at-own-record") and request.change.name: return self.settled(self.own)
+        if shows_after_sync(table, self.object_key):
             vote = self.own_vote()
             vote.held = self.own
             return table.commits.await_sync(vote)
@@ -183,7 +186,7 @@ cdef class AtomicRead(Ballot):
 
     cdef int arrived(self, object error) except -1:
         self.finish()
-        return _read(self.proposer, self.request, read_ns=self.table.now_ns)
+        return _ask_seats(self.proposer, self.request, read_ns=self.table.now_ns)
 
     cdef int ask_others(self) except -1:
         cdef int i, best
@@ -235,10 +238,18 @@ cdef class AtomicRead(Ballot):
         """Respond with the record that a majority has, unless it is only half agreed on, or its value has expired."""
         cdef uint64_t now = self.table.clock.now()
         cdef Register register = readable(record, now)
+        cdef Change change = self.request.change
         if register is None:
             return self.join()
+        if change.name:
+            self.request.outcome = outcome_without_effect(change, register, now, self.table.replica.epoch)
+            if self.request.outcome is None:
+                reached("change-has-effect-after-all")
+                return self.join()
+            reached("change-is-a-read")
+        else:
+            self.request.outcome = register.apply(change, now, floor=0)
         self.finish()
-        self.request.outcome = register.apply(self.request.change, now, floor=0)
         self.request.awaited = self
         return self.request.deliver(register)
 

@@ -3,7 +3,7 @@
 # They do what an `AtomicRead` or an `Agreement` would do there, without the bookkeeping of a ballot. Whatever has to
 # wait for memory or for other requests on the key is left to those.
 
-from dynafast._ext.data.atomic cimport STEPS, accepted, promise_of, promised, register_of, with_register
+from dynafast._ext.data.atomic cimport STEPS, accepted, is_decided, promise_of, promised, register_of, with_register
 from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport vote
 from dynafast._ext.request.activity cimport DISK, waited
@@ -77,10 +77,10 @@ cdef class LoneRequest(ChangeRequest):
         return True
 
     cdef bint write(self, Record held, Local *local) except -1:
-        """Stage the record with the change, under a ballot of its own."""
+        """Stage the record with the change, under a ballot of its own. Without an effect, respond at once."""
         cdef RequestTable table = self.table
         cdef Record written
-        cdef Register register
+        cdef Register register, after
         cdef uint64_t now, ballot, epoch = table.replica.epoch
         try:
             register = register_of(held)
@@ -93,8 +93,11 @@ cdef class LoneRequest(ChangeRequest):
         if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
             return False
         self.change.is_last_try = True
-        register = apply_change(self, register.ended(now, max(now, epoch + 1)), now, epoch, None)
-        written = vote(held, ballot, with_register(register, ballot, now))
+        after = apply_change(self, register.ended(now, max(now, epoch + 1)), now, epoch, None)
+        if after is register and is_decided(held):
+            self.deliver(register)
+            return True
+        written = vote(held, ballot, with_register(after, ballot, now))
         if written is None:
             return violated("a node with all seats has outbid itself")
         try:

@@ -26,6 +26,7 @@ cdef class RecordResponse(NodeOperation):
     cdef bint same                  # the other node has the same record
 
 
+cdef bint shows_after_sync(RequestTable table, bytes object_key) except -1
 cdef int on_fetch(
     RequestTable table, Connection conn, uint64_t id, bytes object_key, bint has_digest, uint64_t digest
 ) except -1

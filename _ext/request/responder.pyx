@@ -30,6 +30,12 @@ from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPORT, STORED, Connection
 
 
+cdef bint shows_after_sync(RequestTable table, bytes object_key) except -1:
+    """Whether a read must wait for a sync before it counts this node's record of an atomic key."""
+    if injected("read-unflushed"): return False
+    return table.replica.unsynced and object_key in table.replica.unsynced
+
+
 cdef int on_fetch(
     RequestTable table, Connection conn, uint64_t id, bytes object_key, bint has_digest, uint64_t digest
 ) except -1:
@@ -39,7 +45,7 @@ cdef int on_fetch(
     cdef Local local
     cdef Record record = None
     cdef Py_ssize_t needed = 0
-    cdef bint unsynced, same, is_missing = False
+    cdef bint same, is_missing = False
     if table.refuses_early(conn, id):
         return 0
     try:
@@ -60,9 +66,7 @@ cdef int on_fetch(
             return deferred.await_record(0, peer_deadline(table))
     except StoreError as error:
         return table.fail_store(conn, id, error)
-    unsynced = table.replica.unsynced and object_key in table.replica.unsynced
-    if injected("read-unflushed"): unsynced = False
-    if unsynced:
+    if shows_after_sync(table, object_key):
         response = show_record(table, conn, id, partition)
         response.held = record
         response.same = same

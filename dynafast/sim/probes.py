@@ -19,6 +19,8 @@ PROBES = {
     "change-is-late": "A first attempt is older than the state's list.",
     "retry-is-uncertain": "A retry is older than the state's list.",
     "refusal-is-uncertain": "The condition of such a retry fails.",
+    "change-is-a-read": "A change does nothing to the state that a majority has, and writes nothing.",
+    "change-has-effect-after-all": "A change does nothing at its own node, but would change the state of a majority.",
     "expiry-needs-verified-clock": "A leader with an unverified clock refuses to expire a value.",
     "promise-outdated-by-gc": "A GC epoch begins between PREPARE and ACCEPT.",
     "leader-follows-epoch": "A leader adopts the GC epoch that other nodes have.",

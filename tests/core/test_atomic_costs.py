@@ -8,6 +8,7 @@ from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from tests.core.cold import finish, turn_cold
 from tests.core.harness import MS, Cluster, Pipe
+from tests.core.redis import RedisPipe, ask
 from tests.core.stories import pause, run_ms
 
 
@@ -159,3 +160,62 @@ def test_a_read_does_not_wait_for_a_silent_replica(silent: int) -> None:
     begun_ns = cluster.now_ns
     assert get(client, b"key")[2][0] == b"1"
     assert cluster.now_ns - begun_ns < 50 * MS
+
+
+# ---- changes without effect
+
+
+def written(cluster: Cluster) -> list[int]:
+    """Return how many records each node has written for requests."""
+    return [member.node.coordinator.writes for member in cluster.members]
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 3])
+@pytest.mark.parametrize(
+    ("command", "reply"),
+    [
+        ("DEL missing", 0),
+        ("SET lock mine NX", None),
+        ("EXPIRE missing 5", 0),
+        ("SADD set a", 0),
+        ("LPOP missing", None),
+    ],
+)
+def test_a_redis_command_without_effect_writes_nothing(nodes: int, command: str, reply: object) -> None:
+    cluster = Cluster(nodes)
+    first, last = (RedisPipe(cluster.members[at], all_atomic=True) for at in (0, -1))
+    ask(first, "SET lock theirs")
+    ask(first, "SADD set a")
+    run_ms(cluster, 50)
+    before = written(cluster)
+    assert [ask(first, command), ask(last, command)] == [reply, reply]
+    assert written(cluster) == before
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_conflict_writes_nothing_unless_it_is_a_retry(nodes: int) -> None:
+    cluster = Cluster(nodes)
+    client = cluster.client(0)
+    *_, time = add(client, b"key", 1)[2]
+    run_ms(cluster, 50)
+    before = written(cluster)
+    options = {"version": 0, "time": time}
+    assert client.ask(Op.CHANGE, b"key", "set", b"new", b"a first attempt.", options)[2] == "conflict"
+    assert written(cluster) == before
+    assert (
+        client.ask(Op.CHANGE, b"key", "set", b"new", b"this is a retry.", {**options, "repeat": True})[2] == "conflict"
+    )
+    assert all(after > count for after, count in zip(written(cluster), before, strict=True))
+
+
+def test_a_delete_of_a_cold_key_writes_only_if_there_is_a_value() -> None:
+    cluster = Cluster(3, cache_bytes=0)
+    pipe = RedisPipe(cluster.members[0], all_atomic=True)
+    ask(pipe, "SET key value")
+    run_ms(cluster, 50)
+    for member in cluster.members:
+        member.store.cold = None
+    before = written(cluster)
+    assert ask(pipe, "DEL missing") == 0
+    assert written(cluster) == before
+    assert [ask(pipe, "DEL key"), ask(pipe, "GET key")] == [1, None]

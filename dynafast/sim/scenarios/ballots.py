@@ -207,6 +207,17 @@ def refused_copy_that_arrives_late(cluster: ScenarioCluster) -> None:
         cluster.expect(_get(cluster, host) == (None if before else b"new"), "the late copy does nothing")
 
 
+def delete_at_a_stale_replica(cluster: ScenarioCluster) -> None:
+    """A replica has missed a value, so a delete would do nothing to its record. The majority's state decides."""
+    one, two, stale = cluster.holders(KEY)
+    ballot = _ballot(cluster, 1)
+    for host in (one, two):
+        _accept(cluster, host, ballot, b"value")
+    response = cluster.change(stale, NAME, "delete")
+    cluster.expect(response[0] == Op.OK and response[2][0] == 1, f"the delete finds the value: {response}")
+    cluster.expect(_get(cluster, one) is None, "the value is gone")
+
+
 def change_that_arrives_late(cluster: ScenarioCluster) -> None:
     """The first copy of a change comes when the key has changed so often that nobody remembers the second copy."""
     host = cluster.holders(KEY)[0]
