@@ -346,13 +346,15 @@ cdef class RangeRelay(Forward):
         code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
         if asks_another(code) and self.left:
             return self.next()
-        table.pending.remove(self)
         if size >= LARGE and not table.admit(self, self.client, self.client_id, size):
+            table.pending.remove(self)
             later = _deferred(self.query)
             later.bind(table, self.client, self.client_id, self.query.span.key, self.query.span.head)
             return later.await_memory(size, self.deadline_ns)
         read_expect(body, ARRAY, &fields)
-        return self.pass_back(RANGING, op, code, fields, rest)
+        self.pass_back(RANGING, op, code, fields, rest)
+        table.pending.remove(self)
+        return 0
 
     cdef int gone(self, Peer who) except -1:
         return self.next() if who is self.asked else 0
