@@ -346,12 +346,14 @@ cdef class RangeRelay(Forward):
         code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
         if asks_another(code) and self.left:
             return self.next()
-        if size >= LARGE and not table.admit(self, self.client, self.client_id, size):
+        read_expect(body, ARRAY, &fields)
+        if op != ERROR and (op != OK or fields != 3):
+            raise ValueError("no response to the request")
+        if op != ERROR and size >= LARGE and not table.admit(self, self.client, self.client_id, size):
             table.pending.remove(self)
             later = _deferred(self.query)
             later.bind(table, self.client, self.client_id, self.query.span.key, self.query.span.head)
             return later.await_memory(size, self.deadline_ns)
-        read_expect(body, ARRAY, &fields)
         self.pass_back(RANGING, op, code, fields, rest)
         table.pending.remove(self)
         return 0

@@ -34,7 +34,7 @@ from dynafast._ext.request.table cimport (
     log_if_slow,
 )
 from dynafast._ext.request.view cimport Peer, expect_response, expected_latency_ns
-from dynafast._ext.wire.connection cimport CHANGE, ERROR, GET_FOR_UPDATE, LARGE, PEER, Connection, Held
+from dynafast._ext.wire.connection cimport CHANGE, ERROR, GET_FOR_UPDATE, LARGE, OK, PEER, Connection, Held
 
 cdef enum:
     READ_HEDGE_MS = 10              # a read in one trip waits so long for the fastest seats before it asks the others,
@@ -332,10 +332,12 @@ cdef class ChangeRelay(Forward):
             return self.next()
         if op == ERROR and is_tried(self.change) and code not in _LISTED_REFUSALS:
             return self.resolve(message[4])
+        read_expect(body, ARRAY, &fields)
+        if op != ERROR and (op != OK or fields != 3):
+            raise ValueError("no response to the request")
         if op != ERROR and self.change.name:
             self.proposer.count_relayed(self.object_key)
-        read_expect(body, ARRAY, &fields)
-        size = rest.end - rest.at
+        size = 0 if op == ERROR else rest.end - rest.at
         if size >= LARGE and self.change.name == 0 and not self.table.admit(self, self.client, self.client_id, size):
             self.end().await_memory(size, self.deadline_ns)
             return 0

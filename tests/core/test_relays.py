@@ -1,0 +1,47 @@
+"""The rules that the relays of gets, puts, changes and ranges share."""
+
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from dynafast._ext.codec import FrameReader, frame
+from dynafast._ext.keys import item_key, position_of
+from dynafast.protocol import ATOMIC_PREFIX, Op
+from tests.core.harness import Cluster, Member, Pipe
+from tests.core.stories import member_of
+
+every_relay = pytest.mark.parametrize("op", [Op.GET, Op.PUT, Op.CHANGE, Op.RANGE], ids=lambda op: op.name)
+
+
+def request(op: Op, **options: Any) -> list[Any]:
+    """Return the fields of a request about the key ``k``, which a node that is no replica may not coordinate."""
+    if op in (Op.GET, Op.PUT):
+        options["sloppy"] = False
+    between = {Op.PUT: [b"v", None, bytes(16)], Op.CHANGE: ["set", b"v", bytes(16)]}
+    return [b"k", *between.get(op, []), options]
+
+
+def replicas_and_client(cluster: Cluster, op: Op) -> tuple[list[Member], Pipe]:
+    """Return the replicas of the key of `request`, and a client of a node that is none of them."""
+    stored = {Op.CHANGE: ATOMIC_PREFIX + b"k", Op.RANGE: item_key(b"k", b"")}.get(op, b"k")
+    partition = position_of(stored) * cluster.facts.partitions >> 64
+    replicas = [member_of(cluster, peer.name) for peer in cluster.members[0].node.cluster.view.holders[partition]]
+    outsider = next(number for number, member in enumerate(cluster.members) if member not in replicas)
+    return replicas, cluster.client(outsider)
+
+
+@every_relay
+def test_a_response_of_the_wrong_kind_is_not_passed_on(op: Op) -> None:
+    cluster = Cluster(2, replicas=1, r=1, w=1)
+    _, client = replicas_and_client(cluster, op)
+    [peer] = client.member.node.cluster.linked_peers()
+    link = peer.link
+    sent: list[bytes] = []
+    with patch.dict(client.member.ends, {link: sent.append}):
+        client.send([op, 1, *request(op)])
+    [(_, id, *_)] = FrameReader().feed(b"".join(sent))
+    link.feed(frame([Op.STORED.value, id, 1, 0]))
+    cluster.pump(client.member)
+    assert peer.link is not link
+    assert [response[0] for response in client.answers()] == [Op.ERROR]
