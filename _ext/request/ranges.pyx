@@ -327,10 +327,10 @@ cdef class RangeRelay(Forward):
 
     cdef int next(self) except -1:
         op, key, options = self.query.fields
-        self.asked = self.next_reachable()
+        left_ms = self.left_ms()
+        self.asked = self.next_reachable() if left_ms > 0 else None
         if self.asked is None:
             return self.fail("unavailable", "no replica of the key can serve the range", None)
-        left_ms = max(1, (self.deadline_ns - self.table.now_ns) // 1_000_000)
         if not self.table.node.knows(self.asked, op):
             op = _RANGE
         self.asked.link.request(op, self.rid, [key, {**options, "timeout": left_ms}])

@@ -299,7 +299,7 @@ cdef class ChangeRelay(Forward):
         return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, _ATOMIC + self.key
 
     cdef int next(self) except -1:
-        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
+        cdef int64_t left_ms = self.left_ms()
         cdef Buffer out = self.table.scratch
         cdef bint for_update
         self.asked = self.next_reachable() if left_ms > 0 else None

@@ -17,6 +17,7 @@ cdef class Forward(NodeOperation):
     cdef int64_t first_ns           # when
     cdef Peer latest                # the last one of any others
     cdef int64_t latest_ns
+    cdef int64_t left_ms(self) noexcept
     cdef Peer next_reachable(self)
     cdef int note_asked(self, Peer peer) except -1
     cdef int fell_silent(self, Peer who) except -1

@@ -184,6 +184,11 @@ cdef class Relayer:
 cdef class Forward(NodeOperation):
     """A client's request that a replica coordinates, since this node is none. The base of all relays."""
 
+    cdef int64_t left_ms(self) noexcept:
+        """Return the timeout for the next replica; 0: the deadline has passed."""
+        cdef int64_t left_ns = self.deadline_ns - self.table.now_ns
+        return max(1, left_ns // 1_000_000) if left_ns > 0 else 0
+
     cdef Peer next_reachable(self):
         """Return the best replica that was not asked yet and can be reached, or None."""
         cdef Peer peer
@@ -247,7 +252,7 @@ cdef class Relay(Forward):
     cdef int next(self) except -1:
         """Send the request to the next replica that can be reached; return 0 if there is none."""
         cdef Buffer out = self.table.scratch
-        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
+        cdef int64_t left_ms = self.left_ms()
         cdef Py_ssize_t head
         cdef int pairs
         cdef Peer peer = self.next_reachable() if left_ms > 0 else None

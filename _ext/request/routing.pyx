@@ -170,7 +170,7 @@ cdef class PutRelay(Forward):
 
     cdef bint send(self, Peer peer) except -1:
         cdef Buffer out = self.table.scratch
-        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
+        cdef int64_t left_ms = self.left_ms()
         if peer is None or left_ms <= 0 or not peer.reachable():
             return False
         self.asked = peer

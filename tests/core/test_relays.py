@@ -45,3 +45,15 @@ def test_a_response_of_the_wrong_kind_is_not_passed_on(op: Op) -> None:
     cluster.pump(client.member)
     assert peer.link is not link
     assert [response[0] for response in client.answers()] == [Op.ERROR]
+
+
+@every_relay
+def test_a_request_with_the_shortest_timeout_is_relayed(op: Op) -> None:
+    cluster = Cluster(2, replicas=1, r=1, w=1, group=False)
+    _, client = replicas_and_client(cluster, op)
+    [peer] = client.member.node.cluster.linked_peers()
+    sent: list[bytes] = []
+    with patch.dict(client.member.ends, {peer.link: sent.append}):
+        client.send([op, 1, *request(op, timeout=1)])
+    [(sent_op, *_, options)] = FrameReader().feed(b"".join(sent))
+    assert (sent_op, options["timeout"]) == (op, 1)
