@@ -326,15 +326,18 @@ cdef class RangeRelay(Forward):
         return RANGING, self.query.span.key
 
     cdef int next(self) except -1:
+        return 0 if self.ask_next() else self.fail("unavailable", "no replica of the key can serve the range", None)
+
+    cdef bint ask_next(self) except -1:
         op, key, options = self.query.fields
         left_ms = self.left_ms()
         self.asked = self.next_reachable() if left_ms > 0 else None
         if self.asked is None:
-            return self.fail("unavailable", "no replica of the key can serve the range", None)
+            return False
         if not self.table.node.knows(self.asked, op):
             op = _RANGE
         self.asked.link.request(op, self.rid, [key, {**options, "timeout": left_ms}])
-        return 0
+        return True
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef RequestTable table = self.table
@@ -344,8 +347,8 @@ cdef class RangeRelay(Forward):
         if who is not self.asked:
             return 0
         code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
-        if asks_another(code) and self.left:
-            return self.next()
+        if asks_another(code) and self.ask_next():
+            return 0
         read_expect(body, ARRAY, &fields)
         if op != ERROR and (op != OK or fields != 3):
             raise ValueError("no response to the request")

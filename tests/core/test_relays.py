@@ -57,3 +57,15 @@ def test_a_request_with_the_shortest_timeout_is_relayed(op: Op) -> None:
         client.send([op, 1, *request(op, timeout=1)])
     [(sent_op, *_, options)] = FrameReader().feed(b"".join(sent))
     assert (sent_op, options["timeout"]) == (op, 1)
+
+
+@pytest.mark.parametrize("op", [Op.GET, Op.PUT, Op.RANGE], ids=lambda op: op.name)
+def test_the_client_gets_the_last_refusal_if_no_other_replica_can_be_reached(op: Op) -> None:
+    cluster = Cluster(3, replicas=2, r=1, w=1)
+    (first, second), client = replicas_and_client(cluster, op)
+    first.node.coordinator.draining = True
+    cluster.hold(first, client.member)
+    client.send([op, 1, *request(op)])
+    cluster.kill(second)
+    cluster.release(first, client.member)
+    assert [response[2] for response in client.answers()] == ["stopping"]
