@@ -14,7 +14,7 @@ from dynafast.protocol import Op, is_uint
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.codec cimport ARRAY, Cursor, decode_item, read_expect
+from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, encode_item, read_expect
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.activity cimport FSYNC, Cause
 from dynafast._ext.request.counting cimport SeatMask, hosts_to_agree, seats_to_agree
@@ -329,6 +329,7 @@ cdef class RangeRelay(Forward):
         return 0 if self.ask_next() else self.fail("unavailable", "no replica of the key can serve the range", None)
 
     cdef bint ask_next(self) except -1:
+        cdef Buffer out
         op, key, options = self.query.fields
         left_ms = self.left_ms()
         self.asked = self.next_reachable() if left_ms > 0 else None
@@ -336,7 +337,9 @@ cdef class RangeRelay(Forward):
             return False
         if not self.table.node.knows(self.asked, op):
             op = _RANGE
-        self.asked.link.request(op, self.rid, [key, {**options, "timeout": left_ms}])
+        out = Buffer()
+        encode_item(out, [op, self.rid, key, {**options, "timeout": left_ms}], 0)
+        self.asked.link.send_message(self.rid, out.data, out.size)
         return True
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
