@@ -335,6 +335,7 @@ cdef class RangeRelay(Forward):
         self.asked = self.next_reachable() if left_ms > 0 else None
         if self.asked is None:
             return False
+        self.note_asked(self.asked)
         if not self.table.node.knows(self.asked, op):
             op = _RANGE
         out = Buffer()

@@ -307,6 +307,7 @@ cdef class ChangeRelay(Forward):
             return self.fail("unavailable", no_majority(self.holders), None)
         if self.asked.me:                   # this node is a replica, and no better one is left
             return self.take_back()
+        self.note_asked(self.asked)
         for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
         if injected("for-update-to-earlier-release"): for_update = self.change.for_update
         out.size = 0

@@ -195,7 +195,6 @@ cdef class Forward(NodeOperation):
         while self.left:
             peer = self.left.pop()
             if peer.reachable():
-                self.note_asked(peer)
                 return peer
         return None
 
@@ -259,6 +258,7 @@ cdef class Relay(Forward):
         if peer is None:
             return 0
         self.asked.append(peer)
+        self.note_asked(peer)
         out.size = 0
         put_head(out, ARRAY, 4)
         put_uint(out, GET)

@@ -130,8 +130,6 @@ cdef class Router:
         table.enlist_until(relay, write.options.deadline_ns)
         if home is None:
             relay.left = _other_replicas(table, write)
-        else:
-            relay.note_asked(home)
         if relay.send(home) or relay.ask_another():
             return 0
         needed = _needed(relay)
@@ -174,6 +172,7 @@ cdef class PutRelay(Forward):
         if peer is None or left_ms <= 0 or not peer.reachable():
             return False
         self.asked = peer
+        self.note_asked(peer)
         out.size = 0
         _put_request(out, self, left_ms)
         peer.link.send_message(self.rid, out.data, out.size)
