@@ -356,6 +356,8 @@ cdef class RangeRelay(Forward):
         read_expect(body, ARRAY, &fields)
         if op != ERROR and (op != OK or fields != 3):
             raise ValueError("no response to the request")
+        if op != ERROR:
+            self.table.stats.sample(self.table.now_ns - self.first_ns)
         if op != ERROR and size >= LARGE and not table.admit(self, self.client, self.client_id, size):
             table.pending.remove(self)
             later = _deferred(self.query)

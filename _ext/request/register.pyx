@@ -336,6 +336,8 @@ cdef class ChangeRelay(Forward):
         read_expect(body, ARRAY, &fields)
         if op != ERROR and (op != OK or fields != 3):
             raise ValueError("no response to the request")
+        if op != ERROR:
+            self.table.stats.sample(self.table.now_ns - self.first_ns)
         if op != ERROR and self.change.name:
             self.proposer.count_relayed(self.object_key)
         size = 0 if op == ERROR else rest.end - rest.at

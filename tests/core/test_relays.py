@@ -8,7 +8,7 @@ import pytest
 from dynafast._ext.codec import FrameReader, frame
 from dynafast._ext.keys import item_key, position_of
 from dynafast.protocol import ATOMIC_PREFIX, Op
-from tests.core.harness import Cluster, Member, Pipe
+from tests.core.harness import MS, Cluster, Member, Pipe
 from tests.core.stories import member_of
 
 every_relay = pytest.mark.parametrize("op", [Op.GET, Op.PUT, Op.CHANGE, Op.RANGE], ids=lambda op: op.name)
@@ -69,3 +69,15 @@ def test_the_client_gets_the_last_refusal_if_no_other_replica_can_be_reached(op:
     cluster.kill(second)
     cluster.release(first, client.member)
     assert [response[2] for response in client.answers()] == ["stopping"]
+
+
+@every_relay
+def test_every_relay_times_its_request_but_only_gets_and_puts_time_the_replica(op: Op) -> None:
+    cluster = Cluster(2, replicas=1, r=1, w=1)
+    [replica], client = replicas_and_client(cluster, op)
+    [peer] = client.member.node.cluster.linked_peers()
+    cluster.delays[replica.name, client.member.name] = 20 * MS
+    assert client.ask(op, *request(op))[0] != Op.ERROR
+    [[took_ns]] = client.member.node.coordinator.take_latencies().values()
+    assert took_ns >= 20 * MS
+    assert peer.latency_ns == (took_ns if op in (Op.GET, Op.PUT) else 0)

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from dynafast.protocol import Op
+from dynafast.protocol import ATOMIC_PREFIX, Op
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
 from tests.core.stories import holders, keys_of, put
@@ -54,7 +54,7 @@ def test_the_controller_gets_latencies_by_kind_from_relays_and_coordinators(size
     client.ask(Op.SCAN, None)  # background work, which is not timed
     assert kinds() == ["get"] * nodes
     client.ask(Op.CHANGE, b"n", "add", 1, bytes(16), {})
-    assert kinds() == ["atomic-change"]
+    assert kinds() == ["atomic-change"] * (1 if client.member in holders(cluster, ATOMIC_PREFIX + b"n") else 2)
 
 
 def test_errors_are_counted_by_code_and_not_as_answered() -> None:
