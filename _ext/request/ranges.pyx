@@ -11,21 +11,21 @@ even then it needs one primary: a part of a cart must not look like the whole.
 from dynafast.errors import RequestError, StoreError, UnavailableError
 from dynafast.protocol import Op, is_uint
 
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, encode_item, read_expect
+from dynafast._ext.codec cimport Buffer, Cursor, decode_item, encode_item
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.activity cimport FSYNC, Cause
 from dynafast._ext.request.counting cimport SeatMask, hosts_to_agree, seats_to_agree
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
-from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, silent_last
+from dynafast._ext.request.relay cimport Forward, by_speed, refuses_second_hop, silent_last
 from dynafast._ext.request.slices cimport DeferredSpan, Slice, Span, decode_slice, must_wait, read_slice
 from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable
 from dynafast._ext.request.view cimport Peer, View
-from dynafast._ext.wire.connection cimport ERROR, LARGE, OK, PEER, Connection
+from dynafast._ext.wire.connection cimport OK, Connection
 
 cdef enum:
     DISPUTE_NS = 40_000_000         # further replicas may save agreements: they get so long, and two more round trips
@@ -58,15 +58,14 @@ cdef class Query:
                 read.open()
             except RequestError as error:
                 conn.fail(id, error.code, str(error), error.details)
-        elif conn.role_code == PEER:
-            conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
-        else:
+        elif not refuses_second_hop(conn, id):
             relay = RangeRelay.__new__(RangeRelay)
-            relay.query, relay.client, relay.client_id, relay.memory = self, conn, id, table.memory
-            relay.arrived_ns = self.arrived_ns
+            relay.kind = RANGING
+            relay.query = self
             relay.left = silent_last(by_speed(view.holders[partition], self.span.atomic))
-            table.enlist_until(relay, self.deadline_ns)
-            relay.next()
+            relay.open(table, conn, id, self.span.key, self.deadline_ns)
+            relay.arrived_ns = self.arrived_ns
+            relay.advance()
         return 0
 
 
@@ -320,55 +319,17 @@ cdef class RangeRelay(Forward):
     """Passes a RANGE on to the replicas of its key, one after the other, and the first response back."""
 
     cdef Query query
-    cdef Peer asked
 
-    cdef tuple subject(self):
-        return RANGING, self.query.span.key
-
-    cdef int next(self) except -1:
-        return 0 if self.ask_next() else self.fail("unavailable", "no replica of the key can serve the range", None)
-
-    cdef bint ask_next(self) except -1:
-        cdef Buffer out
+    cdef int encode(self, Buffer out, int64_t left_ms) except -1:
         op, key, options = self.query.fields
-        left_ms = self.left_ms()
-        self.asked = self.next_reachable() if left_ms > 0 else None
-        if self.asked is None:
-            return False
-        self.note_asked(self.asked)
         if not self.table.node.knows(self.asked, op):
             op = _RANGE
-        out = Buffer()
-        encode_item(out, [op, self.rid, key, {**options, "timeout": left_ms}], 0)
-        self.asked.link.send_message(self.rid, out.data, out.size)
-        return True
+        return encode_item(out, [op, self.rid, key, {**options, "timeout": left_ms}], 0)
 
-    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
-        cdef RequestTable table = self.table
-        cdef Py_ssize_t size = rest.end - rest.at
-        cdef uint64_t fields = 0
-        cdef Deferred later
-        if who is not self.asked:
-            return 0
-        code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
-        if asks_another(code) and self.ask_next():
-            return 0
-        read_expect(body, ARRAY, &fields)
-        if op != ERROR and (op != OK or fields != 3):
-            raise ValueError("no response to the request")
-        if op != ERROR:
-            self.table.stats.sample(self.table.now_ns - self.first_ns)
-        if op != ERROR and size >= LARGE and not table.admit(self, self.client, self.client_id, size):
-            table.pending.remove(self)
-            later = _deferred(self.query)
-            later.bind(table, self.client, self.client_id, self.query.span.key, self.query.span.head)
-            return later.await_memory(size, self.deadline_ns)
-        self.pass_back(RANGING, op, code, fields, rest)
-        table.pending.remove(self)
-        return 0
+    cdef Deferred defer(self):
+        cdef Deferred later = _deferred(self.query)
+        later.bind(self.table, self.client, self.client_id, self.key, self.query.span.head)
+        return later
 
-    cdef int gone(self, Peer who) except -1:
-        return self.next() if who is self.asked else 0
-
-    cdef int suspected(self, Peer who) except -1:
-        return self.gone(who)
+    cdef int fail_unavailable(self) except -1:
+        return self.fail("unavailable", "no replica of the key can serve the range", None)

@@ -8,7 +8,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
+from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport THIS_NODE, Change, is_tried
 from dynafast._ext.data.positions cimport leading_position
@@ -20,7 +20,15 @@ from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote, later_
 from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
-from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, no_majority, relays_writes, silent_last
+from dynafast._ext.request.relay cimport (
+    Forward,
+    asks_another,
+    by_speed,
+    no_majority,
+    refuses_second_hop,
+    relays_writes,
+    silent_last,
+)
 from dynafast._ext.request.responder cimport shows_after_sync
 from dynafast._ext.request.table cimport (
     ATOMIC_CHANGING,
@@ -34,7 +42,7 @@ from dynafast._ext.request.table cimport (
     log_if_slow,
 )
 from dynafast._ext.request.view cimport Peer, expect_response, expected_latency_ns
-from dynafast._ext.wire.connection cimport CHANGE, ERROR, GET_FOR_UPDATE, LARGE, OK, PEER, Connection, Held
+from dynafast._ext.wire.connection cimport CHANGE, GET_FOR_UPDATE, LARGE, PEER, Connection, Held
 
 cdef enum:
     READ_HEDGE_MS = 10              # a read in one trip waits so long for the fastest seats before it asks the others,
@@ -110,22 +118,18 @@ cdef int _relay_change(
 ) except -1:
     cdef RequestTable table = proposer.table
     cdef ChangeRelay relay
-    if conn.role_code == PEER:
-        conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
+    if refuses_second_hop(conn, id):
         return 0
     relay = ChangeRelay.__new__(ChangeRelay)
     relay.proposer = proposer
-    relay.client = conn
-    relay.client_id = id
     relay.object_key = object_key
-    relay.key = object_key[8 + len(_ATOMIC):]
+    relay.kind = ATOMIC_CHANGING if change.name else ATOMIC_READING
     relay.change = change
-    relay.memory = memory
-    relay.arrived_ns = table.arrival()
     relay.holders = table.view.holders[partition]
     relay.left = silent_last(by_speed(relay.holders, only=True))
-    table.enlist_until(relay, change.deadline_ns)
-    return relay.next()
+    relay.open(table, conn, id, object_key[8 + len(_ATOMIC):], change.deadline_ns)
+    relay.memory = memory
+    return relay.advance()
 
 
 cdef class AtomicRead(Ballot):
@@ -290,63 +294,41 @@ cdef class ChangeRelay(Forward):
     """
 
     cdef Proposer proposer
-    cdef bytes key
     cdef Change change
     cdef tuple holders
-    cdef Peer asked
 
     cdef tuple subject(self):
-        return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, _ATOMIC + self.key
+        return self.kind, _ATOMIC + self.key
 
-    cdef int next(self) except -1:
-        cdef int64_t left_ms = self.left_ms()
-        cdef Buffer out = self.table.scratch
-        cdef bint for_update
-        self.asked = self.next_reachable() if left_ms > 0 else None
-        if self.asked is None:
-            return self.fail("unavailable", no_majority(self.holders), None)
-        if self.asked.me:                   # this node is a replica, and no better one is left
-            return self.take_back()
-        self.note_asked(self.asked)
-        for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
+    cdef int encode(self, Buffer out, int64_t left_ms) except -1:
+        cdef bint for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
         if injected("for-update-to-earlier-release"): for_update = self.change.for_update
-        out.size = 0
         put_head(out, ARRAY, 4 if for_update else 7)
         put_uint(out, GET_FOR_UPDATE if for_update else CHANGE)
         put_uint(out, self.rid)
         put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
         if for_update:
-            self.change.write_options(out, <uint64_t>left_ms)
-        else:
-            self.change.write(out, <uint64_t>left_ms)
-        self.asked.link.send_message(self.rid, out.data, out.size)
-        return out.drop(out.size)
+            return self.change.write_options(out, <uint64_t>left_ms)
+        return self.change.write(out, <uint64_t>left_ms)
 
-    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
-        cdef uint64_t fields = 0
-        cdef Py_ssize_t size
-        if who is not self.asked:
-            return 0
-        message = decode_item(body.at, body.end - body.at) if op == ERROR else None
-        code = message and message[2]
-        if asks_another(code):
-            return self.next()
-        if op == ERROR and is_tried(self.change) and code not in _LISTED_REFUSALS:
-            return self.resolve(message[4])
-        read_expect(body, ARRAY, &fields)
-        if op != ERROR and (op != OK or fields != 3):
-            raise ValueError("no response to the request")
-        if op != ERROR:
-            self.table.stats.sample(self.table.now_ns - self.first_ns)
-        if op != ERROR and self.change.name:
+    cdef int send(self, Peer peer, int64_t left_ms) except -1:
+        # If this node is a replica, its own turn comes when no better one is left.
+        return self.take_back() if peer.me else Forward.send(self, peer, left_ms)
+
+    cdef int note_success(self, Peer who) except -1:
+        if self.change.name:
             self.proposer.count_relayed(self.object_key)
-        size = 0 if op == ERROR else rest.end - rest.at
-        if size >= LARGE and self.change.name == 0 and not self.table.admit(self, self.client, self.client_id, size):
-            self.end().await_memory(size, self.deadline_ns)
-            return 0
-        self.pass_back(ATOMIC_CHANGING if self.change.name else ATOMIC_READING, op, code, fields, rest)
-        self.table.pending.remove(self)     # not before: after a malformed response, the client must get an error
         return 0
+
+    cdef bint recover(self, Peer who, str code, object message, object details) except -1:
+        """A refusal says nothing of the other copies of a change, unless the key's record lists it."""
+        if asks_another(code):
+            self.advance()
+        elif is_tried(self.change) and code not in _LISTED_REFUSALS:
+            self.resolve(details)
+        else:
+            return False
+        return True
 
     cdef int resolve(self, object details) except -1:
         """Continue with a change that this node has proposed, and whose retry has failed.
@@ -372,17 +354,20 @@ cdef class ChangeRelay(Forward):
     cdef int take_back(self) except -1:
         """Lead the agreement at this node after all."""
         if self.change.stays:               # it was taken back before, and then this node lost its seat
-            return self.fail("unavailable", no_majority(self.holders), None)
+            return self.fail_unavailable()
         reached("relay-takes-change-back")
         self.change.stays = True
-        return self.end().start()
-
-    cdef Deferred end(self):
-        """End this relay without a response, and return a request that starts the change again."""
-        cdef Deferred later = later_change(self.table, self.client, self.client_id, self.object_key, self.change)
-        later.memory, later.arrived_ns = self.memory, self.arrived_ns
         self.table.pending.remove(self)
+        return self.defer().start()
+
+    cdef Deferred defer(self):
+        cdef Deferred later = later_change(self.table, self.client, self.client_id, self.object_key, self.change)
+        later.memory = self.memory
+        later.arrived_ns = self.arrived_ns
         return later
+
+    cdef int fail_unavailable(self) except -1:
+        return self.fail("unavailable", no_majority(self.holders), None)
 
     cdef int fail(self, str code, str message, object details) except -1:
         if is_tried(self.change) and code != "uncertain":
@@ -398,7 +383,7 @@ cdef class ChangeRelay(Forward):
             )
         if self.change.name:
             reached("relay-leaves-copy-behind")
-        return self.next()
+        return self.advance()
 
     cdef int fell_silent(self, Peer who) except -1:
         """Retry at the next replica, unless this is a change without a timestamp."""
@@ -406,7 +391,7 @@ cdef class ChangeRelay(Forward):
             return 0
         if self.change.name:
             self.change.note_copy(THIS_NODE)
-        return self.next()
+        return self.advance()
 
     cdef int suspected(self, Peer who) except -1:
         """Give up on a silent node. Nobody could retry a change without a timestamp, so that waits a little longer."""

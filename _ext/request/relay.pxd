@@ -3,7 +3,7 @@
 from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.codec cimport Buffer, Cursor
-from dynafast._ext.request.table cimport NodeOperation, RequestTable
+from dynafast._ext.request.table cimport Deferred, NodeOperation, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
 
@@ -11,18 +11,29 @@ from dynafast._ext.wire.connection cimport Connection, Options
 cdef class Forward(NodeOperation):
     cdef Connection client
     cdef uint64_t client_id
+    cdef int kind                   # a `Kind`
+    cdef bytes key
+    cdef int need                   # the quorum of a get or a put, only for error messages; else 0
     cdef list left                  # replicas not asked yet, the best last
     cdef int64_t arrived_ns
     cdef Peer first                 # the replica that was asked first
     cdef int64_t first_ns           # when
-    cdef Peer latest                # the last one of any others
-    cdef int64_t latest_ns
-    cdef int64_t left_ms(self) noexcept
-    cdef Peer next_reachable(self)
-    cdef int note_asked(self, Peer peer) except -1
-    cdef int fell_silent(self, Peer who) except -1
-    cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1
+    cdef Peer asked                 # the replica that was asked last
+    cdef int64_t again_ns           # when, unless that was the first attempt
+    cdef int open(self, RequestTable table, Connection conn, uint64_t id, bytes key, int64_t until_ns) except -1
+    cdef int advance(self) except -1
+    cdef bint hand_on(self) except -1
+    cdef bint ask(self, Peer peer) except -1
+    cdef int send(self, Peer peer, int64_t left_ms) except -1
+    cdef int pass_back(self, int op, object code, uint64_t fields, Cursor *rest) except -1
     cdef int fail(self, str code, str message, object details) except -1
+    cdef int encode(self, Buffer out, int64_t left_ms) except -1
+    cdef bint awaits(self, Peer who) except -1
+    cdef int note_success(self, Peer who) except -1
+    cdef bint recover(self, Peer who, str code, object message, object details) except -1
+    cdef int fail_unavailable(self) except -1
+    cdef Deferred defer(self)
+    cdef int fell_silent(self, Peer who) except -1
 
 
 cdef class Relayer:
@@ -34,15 +45,8 @@ cdef class Relayer:
 
 cdef class Relay(Forward):
     cdef Relayer relayer
-    cdef bytes key
     cdef Options options
-    cdef int need                   # for error messages only: the replica that coordinates does the counting
-    cdef list asked                 # replicas whose answer may still come
-    cdef int64_t started_ns         # after `arrived_ns` if the request was deferred
-    cdef int next(self) except -1
-    cdef int begin(self) except -1
-    cdef int take_over(self) except -1
-    cdef int await_memory(self, Py_ssize_t size) except -1
+    cdef list awaited               # replicas whose response may still come
 
 
 cdef list by_speed(tuple holders, bint only)

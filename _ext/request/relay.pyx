@@ -25,8 +25,13 @@ from dynafast._ext.codec cimport (
 from dynafast._ext.request.activity cimport BACKPRESSURE, COORDINATOR, waited
 from dynafast._ext.request.get cimport DeferredGet, coordinate_get
 from dynafast._ext.request.table cimport (
+    ATOMIC_READING,
     BUCKET_NS,
+    RANGING,
     READING,
+    REMOVING,
+    WRITING,
+    Deferred,
     NodeOperation,
     RequestTable,
     log_if_slow,
@@ -34,13 +39,14 @@ from dynafast._ext.request.table cimport (
     position_in,
 )
 from dynafast._ext.request.view cimport Peer, expect_response, is_silent
-from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, Connection, Options
+from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, OK, PEER, WRITTEN, Connection, Options
 
 cdef enum:
     HEDGE_MIN_NS = 2_000_000
     HEDGE_FACTOR = 4                # a second replica is asked after so many times the usual latency of the first
     HEDGE_SHARE = 20                # one in so many relayed gets may ask a second replica
     SLOW_FACTOR = 4                 # a replica that is so many times slower than the fastest is asked last
+    ERROR_FIELDS = 5                # `Coordinator.response` has checked that an ERROR has these
 
 __all__ = ["leave_silent"]
 
@@ -165,77 +171,168 @@ cdef class Relayer:
             return 0
         relay = Relay.__new__(Relay)
         relay.relayer = self
-        relay.memory = self.table.memory
-        relay.client = conn
-        relay.client_id = id
-        relay.key = key
+        relay.kind = READING
         relay.options = options[0]
-        relay.asked = []
+        relay.awaited = []
         relay.left = silent_last(by_speed(self.table.local_view.holders[partition], False))
         relay.need = min(options.need or self.table.read_quorum, self.table.view.most)
-        relay.started_ns = self.table.now_ns
-        relay.arrived_ns = self.table.arrival()
-        self.table.enlist_until(relay, options.deadline_ns)
+        relay.open(self.table, conn, id, key, options.deadline_ns)
         self.relayed += 1
-        relay.begin()
+        relay.advance()
         return 1
 
 
 cdef class Forward(NodeOperation):
-    """A client's request that a replica coordinates, since this node is none. The base of all relays."""
+    """A client's request that another node coordinates. This is the loop of all relays.
 
-    cdef int64_t left_ms(self) noexcept:
-        """Return the timeout for the next replica; 0: the deadline has passed."""
-        cdef int64_t left_ns = self.deadline_ns - self.table.now_ns
-        return max(1, left_ns // 1_000_000) if left_ns > 0 else 0
+    It asks the replicas in `left` in turn until one takes the request, and passes that one's response back. A subclass
+    encodes its request, and says what may follow a failure. The defaults suit a read, which can always be sent again.
+    Methods that return a bool tell whether the request continues somewhere.
+    """
 
-    cdef Peer next_reachable(self):
-        """Return the best replica that was not asked yet and can be reached, or None."""
-        cdef Peer peer
+    cdef int open(self, RequestTable table, Connection conn, uint64_t id, bytes key, int64_t until_ns) except -1:
+        """Enlist the request that now begins, with the deadline *until_ns*."""
+        self.client = conn
+        self.client_id = id
+        self.key = key
+        self.memory = table.memory
+        self.arrived_ns = table.arrival()
+        return table.enlist_until(self, until_ns)
+
+    cdef int advance(self) except -1:
+        """Hand the request on, or else fail it."""
+        return 0 if self.hand_on() else self.fail_unavailable()
+
+    cdef bint hand_on(self) except -1:
+        """Ask the best replica that was not asked yet. If none can be reached, a subclass may have another way."""
         while self.left:
-            peer = self.left.pop()
-            if peer.reachable():
-                return peer
-        return None
+            if self.ask(self.left.pop()):
+                return True
+        return False
 
-    cdef int fell_silent(self, Peer who) except -1:
-        """*who* has stopped responding a moment ago. A read continues as if it were suspected."""
-        return self.suspected(who) if self.left else 0
+    cdef bint ask(self, Peer peer) except -1:
+        cdef int64_t left_ns = self.deadline_ns - self.table.now_ns
+        if left_ns <= 0 or not peer.reachable():
+            return False
+        self.send(peer, max(1, left_ns // 1_000_000))
+        return True
 
-    cdef int note_asked(self, Peer peer) except -1:
-        expect_response(peer, self.table.now_ns)
-        if self.first is None:
-            self.first, self.first_ns = peer, self.table.now_ns
-        else:
-            self.latest, self.latest_ns = peer, self.table.now_ns
-        return 0
-
-    cdef list timeline(self, bint failed):
+    cdef int send(self, Peer peer, int64_t left_ms) except -1:
+        cdef Buffer out = self.table.scratch
         cdef int64_t now_ns = self.table.now_ns
-        cdef list waits = [waited(BACKPRESSURE, self.first_ns or now_ns)]
-        if self.first is not None:
-            waits.append(waited(COORDINATOR, self.latest_ns or now_ns, (self.first.name,)))
-        if self.latest is not None:
-            waits.append(waited(COORDINATOR, now_ns, (self.latest.name,)))
-        return waits
+        expect_response(peer, now_ns)
+        self.asked = peer
+        if self.first is None:
+            self.first = peer
+            self.first_ns = now_ns
+        else:
+            self.again_ns = now_ns
+        out.size = 0
+        self.encode(out, left_ms)
+        peer.link.send_message(self.rid, out.data, out.size)
+        # This frees the memory of a large message.
+        return out.drop(out.size)
 
-    cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1:
-        """Give the client a replica's response, and count it under *kind* or, if it is an ERROR, under *code*."""
-        log_if_slow(self, self.client, self.arrived_ns, str(code) if op == ERROR else None)
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef Py_ssize_t size = rest.end - rest.at
+        cdef bint is_read = self.kind in (READING, ATOMIC_READING, RANGING)
+        cdef uint64_t fields = 0
+        if not self.awaits(who):
+            return 0
+        if op == ERROR:
+            _, _, code, message, details = decode_item(body.at, body.end - body.at)
+            return 0 if self.recover(who, code, message, details) else self.pass_back(op, code, ERROR_FIELDS, rest)
+        read_expect(body, ARRAY, &fields)
+        if not _is_result(self.kind, op, fields):
+            raise ValueError("no response to the request")
+        self.note_success(who)
+        self.table.stats.sample(self.table.now_ns - self.first_ns)
+        # A read whose result does not fit into memory starts again once it does.
+        if size >= LARGE and is_read and not self.table.admit(self, self.client, self.client_id, size):
+            self.table.pending.remove(self)
+            return self.defer().await_memory(size, self.deadline_ns)
+        return self.pass_back(op, None, fields, rest)
+
+    cdef int pass_back(self, int op, object code, uint64_t fields, Cursor *rest) except -1:
+        """Give the client a replica's response. *code* is that of an ERROR, or None."""
+        log_if_slow(self, self.client, self.arrived_ns, code)
         if op != ERROR:
-            self.table.stats.note(self.client, kind, self.arrived_ns)
+            self.table.stats.note(self.client, self.kind, self.arrived_ns)
         elif self.client.role_code == CLIENT:
             self.table.failed(code)
-        return 0 if self.client.lost else self.client.relayed(self.client_id, op, fields, rest)
-
-    cdef int expired(self) except -1:
-        return self.fail("timeout", "the replicas of the key did not respond in time", None)
+        if not self.client.lost:
+            self.client.relayed(self.client_id, op, fields, rest)
+        # A malformed response raises above and closes the link. The request must still be pending then, or its client
+        # would get no response at all.
+        return self.table.pending.remove(self)
 
     cdef int fail(self, str code, str message, object details) except -1:
         self.table.pending.remove(self)
         log_if_slow(self, self.client, self.arrived_ns, code)
         self.client.fail(self.client_id, code, message, details)
         return 0
+
+    cdef tuple subject(self):
+        return self.kind, self.key
+
+    cdef list timeline(self, bint failed):
+        cdef int64_t now_ns = self.table.now_ns
+        cdef list waits = [waited(BACKPRESSURE, self.first_ns or now_ns)]
+        if self.first is not None:
+            waits.append(waited(COORDINATOR, self.again_ns or now_ns, (self.first.name,)))
+        if self.again_ns:
+            waits.append(waited(COORDINATOR, now_ns, (self.asked.name,)))
+        return waits
+
+    # ---- what differs between the relays
+
+    cdef int encode(self, Buffer out, int64_t left_ms) except -1:
+        """Append the message for `asked`, with *left_ms* as its timeout."""
+        raise NotImplementedError
+
+    cdef Deferred defer(self):
+        """Return a request that starts this one again. Only reads need it."""
+        raise NotImplementedError
+
+    cdef bint awaits(self, Peer who) except -1:
+        return who is self.asked
+
+    cdef int note_success(self, Peer who) except -1:
+        """Learn from a result. Only gets and puts time *who*: the others take as long as their agreement or page."""
+        return 0
+
+    cdef bint recover(self, Peer who, str code, object message, object details) except -1:
+        """Continue after an error of *who*, or respond in its place. If this returns False, the client gets it."""
+        return asks_another(code) and self.hand_on()
+
+    cdef int fail_unavailable(self) except -1:
+        details = {"needed": self.need, "reachable": 0}
+        return self.fail("unavailable", f"needed {self.need} replicas, reachable 0", details)
+
+    cdef int gone(self, Peer who) except -1:
+        return self.advance() if who is self.asked else 0
+
+    cdef int suspected(self, Peer who) except -1:
+        return self.gone(who)
+
+    cdef int fell_silent(self, Peer who) except -1:
+        """*who* has stopped responding a moment ago. A read continues as if it were suspected."""
+        return self.suspected(who) if self.left else 0
+
+    cdef int expired(self) except -1:
+        if self.need == 0:
+            return self.fail("timeout", "the replicas of the key did not respond in time", None)
+        details = {"needed": self.need, "answered": 0}
+        return self.fail("timeout", f"needed {self.need} replicas, none responded in time", details)
+
+
+cdef inline bint _is_result(int kind, int op, uint64_t fields) noexcept:
+    """Whether a message with so many *fields* is how a request of this *kind* succeeds."""
+    if kind == READING:
+        return op == FOUND and fields == 6
+    if kind in (WRITING, REMOVING):
+        return op == WRITTEN and fields == 8
+    return op == OK and fields == 3
 
 
 cdef class Relay(Forward):
@@ -245,21 +342,9 @@ cdef class Relay(Forward):
     budget for that allows it. If no replica is left to ask, this node coordinates the get itself, as a fallback.
     """
 
-    cdef tuple subject(self):
-        return READING, self.key
-
-    cdef int next(self) except -1:
-        """Send the request to the next replica that can be reached; return 0 if there is none."""
-        cdef Buffer out = self.table.scratch
-        cdef int64_t left_ms = self.left_ms()
+    cdef int encode(self, Buffer out, int64_t left_ms) except -1:
         cdef Py_ssize_t head
         cdef int pairs
-        cdef Peer peer = self.next_reachable() if left_ms > 0 else None
-        if peer is None:
-            return 0
-        self.asked.append(peer)
-        self.note_asked(peer)
-        out.size = 0
         put_head(out, ARRAY, 4)
         put_uint(out, GET)
         put_uint(out, self.rid)
@@ -273,88 +358,64 @@ cdef class Relay(Forward):
         pairs += put_number_option(out, b"time", self.options.time)
         pairs += put_flag_option(out, b"newest", self.options.newest, False)
         head_at(out.data + head, MAP, pairs)
-        peer.link.send_message(self.rid, out.data, out.size)
-        if peer.latency_ns and self.left:
-            self.table.pending.remind(
-                self, self.table.now_ns + max(HEDGE_MIN_NS, <int64_t>(HEDGE_FACTOR * peer.latency_ns))
-            )
-        return 1
-
-    cdef int begin(self) except -1:
-        """Ask the next replica. If none can be asked, coordinate the request here, or refuse it with sloppy=false."""
-        if self.next() or _expects_response(self):
-            return 0
-        if not self.options.strict:
-            return self.take_over()
-        return self.fail("unavailable", f"needed {self.need} replicas, reachable 0",
-                         {"needed": self.need, "reachable": 0})
-
-    cdef int take_over(self) except -1:
-        """Coordinate the request at this node, as a fallback: no replica can be asked, and none has done anything."""
-        cdef uint64_t position = position_in(self.table, self.key)
-        self.table.pending.remove(self)
-        log_if_slow(self, self.client, self.arrived_ns, None)
-        return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options, None)
-
-    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
-        cdef uint64_t fields = 0
-        cdef Py_ssize_t size
-        if who not in self.asked:
-            return 0
-        message = decode_item(body.at, body.end - body.at) if op == ERROR else None
-        read_expect(body, ARRAY, &fields)
-        if op == ERROR and fields == 5 and isinstance(message[2], str):
-            if message[2] in _ASK_ANOTHER:
-                self.asked.remove(who)
-                if self.next() or _expects_response(self):
-                    return 0
-                if not self.options.strict:
-                    return self.take_over()
-        elif op != FOUND or fields != 6:
-            raise ValueError("no response to the request")
-        else:
-            who.answered(self.table.now_ns - self.started_ns)
-            self.table.stats.sample(self.table.now_ns - self.started_ns)
-            size = rest.end - rest.at
-            if size >= LARGE and not self.table.admit(self, self.client, self.client_id, size):
-                return self.await_memory(size)
-        self.pass_back(READING, op, message and message[2], fields, rest)    # if it raises, this stays pending
-        self.table.pending.remove(self)
         return 0
 
-    cdef int await_memory(self, Py_ssize_t size) except -1:
-        """End a get whose response does not fit into memory. It starts again once it does."""
+    cdef int send(self, Peer peer, int64_t left_ms) except -1:
+        cdef int64_t hedge_ns = max(HEDGE_MIN_NS, <int64_t>(HEDGE_FACTOR * peer.latency_ns))
+        self.awaited.append(peer)
+        Forward.send(self, peer, left_ms)
+        if peer.latency_ns and self.left:
+            self.table.pending.remind(self, self.table.now_ns + hedge_ns)
+        return 0
+
+    cdef Deferred defer(self):
         cdef DeferredGet later = DeferredGet.__new__(DeferredGet)
         later.options = self.options
         later.arrived_ns = self.arrived_ns
-        self.table.pending.remove(self)
         object_key = object_key_of(position_in(self.table, self.key), self.key)
         later.bind(self.table, self.client, self.client_id, self.key, object_key)
-        return later.await_memory(size, self.deadline_ns)
+        return later
+
+    cdef bint awaits(self, Peer who) except -1:
+        return who in self.awaited
+
+    cdef int note_success(self, Peer who) except -1:
+        return who.answered(self.table.now_ns - self.first_ns)
+
+    cdef bint recover(self, Peer who, str code, object message, object details) except -1:
+        if not asks_another(code):
+            return False
+        self.awaited.remove(who)
+        return self.hand_on()
+
+    cdef bint hand_on(self) except -1:
+        cdef Peer peer
+        if Forward.hand_on(self):
+            return True
+        # A replica that was asked is worth waiting for. But if all are suspected, this node may be cut off.
+        for peer in self.awaited:
+            if not peer.suspected:
+                return True
+        if self.options.strict:
+            return False
+        self.table.pending.remove(self)
+        log_if_slow(self, self.client, self.arrived_ns, None)
+        position = position_in(self.table, self.key)
+        coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options, None)
+        return True
 
     cdef int gone(self, Peer who) except -1:
-        if who not in self.asked:
+        if who not in self.awaited:
             return 0
-        self.asked.remove(who)
-        return self.begin()
+        self.awaited.remove(who)
+        return self.advance()
 
     cdef int suspected(self, Peer who) except -1:
-        return self.begin() if who in self.asked else 0
+        return self.advance() if who in self.awaited else 0
 
     cdef int expired(self) except -1:
-        cdef RequestTable table = self.table
-        if table.now_ns + BUCKET_NS < self.deadline_ns:
-            if len(self.asked) == 1 and self.relayer.hedged * HEDGE_SHARE < self.relayer.relayed:
-                self.relayer.hedged += self.next()
-            return 0
-        return self.fail("timeout", f"needed {self.need} replicas, none responded in time",
-                         {"needed": self.need, "answered": 0})
-
-
-cdef bint _expects_response(Relay relay) except -1:
-    """Whether a replica that was asked is worth waiting for. If all are suspected, this node may be cut off."""
-    cdef Peer peer
-    for peer in relay.asked:
-        if not peer.suspected:
-            return True
-    return False
+        if self.table.now_ns + BUCKET_NS >= self.deadline_ns:
+            return Forward.expired(self)
+        if len(self.awaited) == 1 and self.relayer.hedged * HEDGE_SHARE < self.relayer.relayed:
+            self.relayer.hedged += Forward.hand_on(self)
+        return 0

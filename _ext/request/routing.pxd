@@ -28,16 +28,13 @@ cdef class Router:
 cdef class PutRelay(Forward):
     cdef Router router
     cdef WriteRequest write
-    cdef Peer asked                 # the replica whose response is awaited
     cdef uint64_t time              # the options `time` and `rank` that it was sent
     cdef uint64_t rank
     cdef bint is_retry              # an earlier attempt of this relay has an unknown outcome
-    cdef bint send(self, Peer peer) except -1
-    cdef bint ask_another(self) except -1
-    cdef bint recover(self, str code, object details) except -1
+    cdef bint resume(self, str code, object details) except -1
     cdef bint retry(self) except -1
     cdef int end(self) except -1
-    cdef int give_up(self, str code, str message) except -1
+    cdef int give_up(self, str message) except -1
 
 
 cdef bint is_relayed_by_a_replica(RequestTable table, WriteRequest write) except -1

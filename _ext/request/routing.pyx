@@ -11,7 +11,7 @@ read a quorum wherever they are, and their sender has probably just given up on 
 from dynafast.protocol import Next, is_uint, meaning
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport (
@@ -19,14 +19,11 @@ from dynafast._ext.codec cimport (
     CBOR_NULL,
     MAP,
     Buffer,
-    Cursor,
-    decode_item,
     head_at,
     put_byte,
     put_bytes,
     put_head,
     put_uint,
-    read_expect,
 )
 from dynafast._ext.pools cimport pool
 from dynafast._ext.request.homes cimport Homes
@@ -53,7 +50,7 @@ from dynafast._ext.request.table cimport (
 )
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.request.write cimport WriteRequest, size_of
-from dynafast._ext.wire.connection cimport ERROR, LARGE, PEER, PUT, WRITTEN, Options
+from dynafast._ext.wire.connection cimport LARGE, PEER, PUT, Options
 
 cdef str _UNKNOWN = "the write may or may not have been applied"
 
@@ -119,21 +116,21 @@ cdef class Router:
         write.found = None
         relay.router = self
         relay.write = write
-        relay.client = write.conn
-        relay.client_id = write.id
-        relay.memory = write.conn.hold(held) if held >= LARGE else table.memory
-        relay.arrived_ns = table.arrival()
-        relay.time, relay.rank = write.options.sent, write.options.rank
+        relay.need = min(write.options.need or table.write_quorum, table.view.most)
+        relay.kind = REMOVING if write.value is None else WRITING
+        relay.open(table, write.conn, write.id, write.key, write.options.deadline_ns)
+        if held >= LARGE:
+            relay.memory = write.conn.hold(held)
+        relay.time = write.options.sent
+        relay.rank = write.options.rank
         if write.options.sent == 0:         # this node is the sender
             relay.time = table.clock.now() + 1
             table.clock.observe(relay.time)
-        table.enlist_until(relay, write.options.deadline_ns)
         if home is None:
             relay.left = _other_replicas(table, write)
-        if relay.send(home) or relay.ask_another():
+        elif relay.ask(home):
             return 0
-        needed = _needed(relay)
-        return relay.fail("unavailable", f"needed {needed} replicas, reachable 0", {"needed": needed, "reachable": 0})
+        return relay.advance()
 
     cdef int await_handover(self, WriteRequest write) except -1:
         """Start an update again at the next tick."""
@@ -160,30 +157,50 @@ cdef class PutRelay(Forward):
     """Passes a write on to a replica, and the response back to the client.
 
     A client that stamps its write also takes new stamps for it, and retries it. For any other, such as a Redis client,
-    the relay does both. Methods that return a bool tell whether the write continues somewhere.
+    the relay does both.
     """
 
-    cdef tuple subject(self):
-        return _kind_of(self.write), self.write.key
+    cdef int encode(self, Buffer out, int64_t left_ms) except -1:
+        cdef WriteRequest write = self.write
+        cdef const Options *options = &write.options
+        cdef Py_ssize_t head
+        cdef int pairs
+        put_head(out, ARRAY, 7)
+        put_uint(out, PUT)
+        put_uint(out, self.rid)
+        _put_field(out, write.key)
+        _put_field(out, write.value)
+        _put_field(out, write.context)
+        put_bytes(out, write.write_id, ID_SIZE)
+        head = out.size
+        put_head(out, MAP, 0)
+        pairs = put_number_option(out, b"timeout", left_ms)
+        pairs += put_number_option(out, b"w", options.need)
+        pairs += put_number_option(out, b"pw", options.primaries)
+        pairs += put_number_option(out, b"dw", options.durable)
+        pairs += put_flag_option(out, b"sloppy", not options.strict, True)
+        pairs += put_number_option(out, b"time", self.time)
+        pairs += put_number_option(out, b"rank", self.rank)
+        pairs += put_number_option(out, b"ttl", options.ttl_ms)
+        pairs += put_flag_option(out, b"overwrite", options.overwrite, False)
+        pairs += put_flag_option(out, b"return", options.returns, False)
+        pairs += put_flag_option(out, b"repeat", options.retry or self.is_retry, False)
+        pairs += put_flag_option(out, b"only", options.only, False)
+        pairs += put_flag_option(out, b"touch", options.touch, False)
+        if _is_patient(self.table, write) and not self.is_retry:
+            pairs += put_number_option(out, b"home", 2 if options.home_hop else 1)
+        head_at(out.data + head, MAP, pairs)
+        return 0
 
-    cdef bint send(self, Peer peer) except -1:
-        cdef Buffer out = self.table.scratch
-        cdef int64_t left_ms = self.left_ms()
-        if peer is None or left_ms <= 0 or not peer.reachable():
-            return False
-        self.asked = peer
-        self.note_asked(peer)
-        out.size = 0
-        _put_request(out, self, left_ms)
-        peer.link.send_message(self.rid, out.data, out.size)
-        out.drop(out.size)                  # frees the memory of a large message
-        return True
+    cdef int note_success(self, Peer who) except -1:
+        # A replica that only sends a write home has no list. It times its peers by their responses to FETCH and STORE.
+        return 0 if self.left is None else who.answered(self.table.now_ns - self.first_ns)
 
-    cdef bint ask_another(self) except -1:
+    cdef bint hand_on(self) except -1:
         """Ask the next replica. If none is left and none has done anything, coordinate the write here if possible."""
         cdef RequestTable table = self.table
         cdef bint is_replica = table.local_view.mine(self.write.partition) != 0
-        if self.send(self.next_reachable()):
+        if Forward.hand_on(self):
             return True
         if self.is_retry or (table.me.full if is_replica else self.write.options.strict):
             return False
@@ -192,42 +209,31 @@ cdef class PutRelay(Forward):
         table.begin_put(self.write)
         return True
 
-    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
-        cdef uint64_t fields = 0
-        if who is not self.asked:
-            return 0
-        message = decode_item(body.at, body.end - body.at) if op == ERROR else None
-        read_expect(body, ARRAY, &fields)
-        if op == ERROR:
-            if self.recover(message[2], message[4]):
-                return 0
-            if self.is_retry:
-                return self.give_up("uncertain", f"{_UNKNOWN}: {message[3]}")
-        elif op != WRITTEN or fields != 8:
-            raise ValueError("no response to the request")
-        else:
-            if self.left is not None:       # a replica times its peers by their responses to FETCH and STORE
-                who.answered(self.table.now_ns - self.first_ns)
-            self.table.stats.sample(self.table.now_ns - self.first_ns)
-        self.pass_back(_kind_of(self.write), op, message and message[2], fields, rest)
-        self.table.pending.remove(self)     # only now: after a malformed response, the write is still in flight
-        return 0
+    cdef bint recover(self, Peer who, str code, object message, object details) except -1:
+        """After an attempt with an unknown outcome, no refusal of a later one may reach the client."""
+        if self.resume(code, details):
+            return True
+        if self.is_retry:
+            self.give_up(f"{_UNKNOWN}: {message}")
+        return self.is_retry
 
-    cdef bint recover(self, str code, object details) except -1:
+    cdef bint resume(self, str code, object details) except -1:
         """Continue after an error of the replica, if this node can."""
         if meaning(code).unknown:
             return self.retry()
         if code == "late" and self.write.options.sent == 0 and not self.is_retry and isinstance(details, dict):
-            time, rank = details.get("time"), details.get("rank", self.rank)
+            time = details.get("time")
+            rank = details.get("rank", self.rank)
             if not (is_uint(time) and is_uint(rank) and time > self.time):
                 return False
-            self.time, self.rank = time, rank
-            return self.send(self.asked) or self.ask_another()
+            self.time = time
+            self.rank = rank
+            return self.ask(self.asked) or self.hand_on()
         if meaning(code).then is Next.WAIT and _is_patient(self.table, self.write) and not self.is_retry:
             self.end()
             self.router.await_handover(self.write)
             return True
-        return asks_another(code) and self.ask_another()
+        return asks_another(code) and self.hand_on()
 
     cdef bint retry(self) except -1:
         """After an unknown outcome, try each other replica once, under the same write id and the same stamp."""
@@ -236,15 +242,12 @@ cdef class PutRelay(Forward):
         if not self.is_retry:
             self.is_retry = True
             self.left = _other_replicas(self.table, self.write)
-        return self.ask_another()
+        return self.hand_on()
 
     cdef int gone(self, Peer who) except -1:
         if who is self.asked and not self.retry():
-            self.give_up("uncertain", f"the coordinating replica was lost: {_UNKNOWN}")
+            self.give_up(f"the coordinating replica was lost: {_UNKNOWN}")
         return 0
-
-    cdef int suspected(self, Peer who) except -1:
-        return self.gone(who)
 
     cdef int fell_silent(self, Peer who) except -1:
         """Have the write retried at another replica, by this node or by its client. An update waits for its home."""
@@ -254,9 +257,6 @@ cdef class PutRelay(Forward):
             return 0
         return self.gone(who)
 
-    cdef int expired(self) except -1:
-        return self.give_up("timeout", f"needed {_needed(self)} replicas, none responded in time")
-
     cdef int end(self) except -1:
         """End this relay without a response, because the write starts again."""
         self.table.pending.remove(self)
@@ -264,8 +264,8 @@ cdef class PutRelay(Forward):
         log_if_slow(self, self.client, self.arrived_ns, None)
         return 0
 
-    cdef int give_up(self, str code, str message) except -1:
-        return self.fail(code, message, {"needed": _needed(self), "answered": 0})
+    cdef int give_up(self, str message) except -1:
+        return self.fail("uncertain", message, {"needed": self.need, "answered": 0})
 
 
 pool(PutRelay)
@@ -289,14 +289,6 @@ cdef inline bint _is_patient(RequestTable table, WriteRequest write) noexcept:
     return table.now_ns < write.patient_until_ns
 
 
-cdef inline int _kind_of(WriteRequest write) noexcept:
-    return REMOVING if write.value is None else WRITING
-
-
-cdef int _needed(PutRelay relay) noexcept:
-    return min(relay.write.options.need or relay.table.write_quorum, relay.table.view.most)
-
-
 cdef list _other_replicas(RequestTable table, WriteRequest write):
     """Return the replicas to ask, the best last. From format 5 on, that is the key's home."""
     cdef bint in_order = write.options.only or table.enabled_format >= RANK_ONCE_FORMAT
@@ -304,39 +296,6 @@ cdef list _other_replicas(RequestTable table, WriteRequest write):
     if table.me in replicas:
         replicas.remove(table.me)
     return replicas if write.options.only else silent_last(replicas)
-
-
-cdef int _put_request(Buffer out, PutRelay relay, int64_t left_ms) except -1:
-    cdef WriteRequest write = relay.write
-    cdef const Options *options = &write.options
-    cdef Py_ssize_t head
-    cdef int pairs
-    put_head(out, ARRAY, 7)
-    put_uint(out, PUT)
-    put_uint(out, relay.rid)
-    _put_field(out, write.key)
-    _put_field(out, write.value)
-    _put_field(out, write.context)
-    put_bytes(out, write.write_id, ID_SIZE)
-    head = out.size
-    put_head(out, MAP, 0)
-    pairs = put_number_option(out, b"timeout", left_ms)
-    pairs += put_number_option(out, b"w", options.need)
-    pairs += put_number_option(out, b"pw", options.primaries)
-    pairs += put_number_option(out, b"dw", options.durable)
-    pairs += put_flag_option(out, b"sloppy", not options.strict, True)
-    pairs += put_number_option(out, b"time", relay.time)
-    pairs += put_number_option(out, b"rank", relay.rank)
-    pairs += put_number_option(out, b"ttl", options.ttl_ms)
-    pairs += put_flag_option(out, b"overwrite", options.overwrite, False)
-    pairs += put_flag_option(out, b"return", options.returns, False)
-    pairs += put_flag_option(out, b"repeat", options.retry or relay.is_retry, False)
-    pairs += put_flag_option(out, b"only", options.only, False)
-    pairs += put_flag_option(out, b"touch", options.touch, False)
-    if _is_patient(relay.table, write) and not relay.is_retry:
-        pairs += put_number_option(out, b"home", 2 if options.home_hop else 1)
-    head_at(out.data + head, MAP, pairs)
-    return 0
 
 
 cdef inline int _put_field(Buffer out, bytes field) except -1:
