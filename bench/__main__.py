@@ -22,6 +22,7 @@ SUBJECTS = {
     },
     "Cost": {
         "account": ("bench.cost.account", "system calls, bytes and CPU time of one request"),
+        "floors": ("bench.floors.command", "fsyncs, packets and CPU time of each request, beside the least possible"),
         "instructions": ("bench.cost.instructions", "instructions of one put and one get"),
         "items": ("bench.cost.items", "CPU time of items and ranges"),
         "pieces": ("bench.cost.pieces", "how long single pieces of background work hold the event loop"),

@@ -9,6 +9,7 @@ from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
 
+from dynafast.load.errors import LoadError
 from dynafast.storage import pacing
 
 PACKAGES = ("dynafast", "trio", "rocksdict")
@@ -61,18 +62,13 @@ def sentence(machine: dict[str, object]) -> str:
 
 
 def cpu_s(pids: Iterable[int]) -> float:
-    """Return the user and system time that processes have used so far, in seconds, exact to 10 ms.
-
-    Processes that have ended count as 0.
-    """
-    total = 0
+    """Return the user and system time that processes have used so far, in seconds. One that has ended counts as 0."""
+    total = 0.0
     for pid in pids:
-        try:
-            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        except OSError:
-            continue
-        total += int(fields[11]) + int(fields[12])
-    return total / _TICKS_PER_S
+        # This is the id of a process's CPU clock on Linux. /proc would count in steps of 10 ms.
+        with suppress(OSError):
+            total += time.clock_gettime(~pid << 3 | 2)
+    return total
 
 
 def stolen_s() -> float:
@@ -127,6 +123,14 @@ def pin(pid: int) -> None:
     for thread in Path(f"/proc/{pid}/task").iterdir():
         with suppress(ProcessLookupError):
             os.sched_setaffinity(int(thread.name), {core})
+
+
+def compile_c(source: Path, output: Path, *options: str) -> None:
+    """Compile one file of C for this machine. Raises LoadError."""
+    try:
+        subprocess.run(["cc", "-O2", *options, source, "-o", output], check=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise LoadError(f"{source.name} needs a C compiler named cc: {error}") from error
 
 
 def _field(path: str, name: str) -> str | None:

@@ -6,7 +6,6 @@ The delay models a cloud's block storage, which takes the same time for a read h
 import argparse
 import os
 import struct
-import subprocess
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.load import LoadError
+from bench.machine import compile_c
 from dynafast.testing import Cluster
 
 EVICT_S = 0.5
@@ -86,11 +86,7 @@ def running(cluster: Cluster, *, evict: bool = False, delay_ms: float = 0) -> It
         shared, library = Path(top, "shared"), Path(top, "delayed_reads.so")
         shared.write_bytes(bytes(_SHARED.size))
         if delay_ms:
-            source = Path(__file__).with_name("delayed_reads.c")
-            try:
-                subprocess.run(["cc", "-O2", "-shared", "-fPIC", source, "-o", library], check=True)
-            except (OSError, subprocess.CalledProcessError) as error:
-                raise LoadError(f"--read-delay needs a C compiler named cc: {error}") from error
+            compile_c(Path(__file__).with_name("delayed_reads.c"), library, "-shared", "-fPIC")
             preloaded = f"{os.environ.get('LD_PRELOAD', '')} {library}"
             cluster.command = ("env", f"LD_PRELOAD={preloaded}", f"DELAYED_READS={shared}", *cluster.command)
         with cluster:

@@ -24,14 +24,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench import load
-from bench.cost import instructions
-from bench.cost.counted import python_calls
+from bench.cost import counted, instructions
 from bench.machine import cpu_s, io_bytes, settle
 from bench.output import progress, save, table
 from dynafast.errors import DynafastError
 from dynafast.testing import Cluster
 
-COUNTED = str(Path(__file__).with_name("counted.py"))
 PLACES = MEMORY, PAGE_CACHE, DISK = "memory", "page cache", "disk"  # where most records are when a run begins
 DEPTHS = (1, 64)  # requests in flight on each of 50 connections
 TRACEPOINTS = {
@@ -123,7 +121,7 @@ def _account(cluster: Cluster, give: Callable[..., load.Result], place: str, see
     found = _totals(pids)
     found.subtract(before)
     _move_tables(cluster.folder, place)
-    with python_calls(pids, cluster.folder) as calls, _traced(pids, found) if traced else nullcontext():
+    with counted.python_calls(pids, cluster.folder) as calls, _traced(pids, found) if traced else nullcontext():
         give(seed=seed + 1).must_be_right()
     found["Python calls"] = sum(calls)
     return {name: found[name] / done if name in found else None for name in ROWS}
@@ -133,7 +131,7 @@ def measure(python: str, *, memory_mib: int, records: int, requests: int, traced
     """Return the account of each load, for nodes that the interpreter *python* runs."""
     found: dict[str, Account] = {}
     cluster = Cluster(3, options=("--memory", str(memory_mib)))
-    cluster.command = (python, "-P", COUNTED, "serve")
+    cluster.command = counted.command(python)
     with cluster:
         target = load.native(cluster.addresses, timeout=30_000)
         for place in PLACES:

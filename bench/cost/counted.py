@@ -1,23 +1,38 @@
-"""The command ``dynafast`` with a counter of Python calls: `bench.cost.account` runs its nodes with this program.
+"""The command ``dynafast`` with counters: `bench.cost.account` and `bench.floors` run their nodes with this program.
 
-SIGUSR1 starts the count in the thread of the event loop. SIGUSR2 ends it, and writes it into the cluster's directory.
+A signal asks a node for a report, which it writes into the cluster's directory. SIGUSR1 starts a count of the Python
+calls in the thread of the event loop, and SIGUSR2 ends and reports it. SIGRTMAX reports the node's work so far.
 """
 
 import cProfile
+import json
 import os
 import signal
+import socket
+import struct
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 from dynafast.cli.main import main
+from dynafast.core.node import Node
 from dynafast.errors import DynafastError
+from dynafast.testing import Cluster
 
 WAIT_S = 30.0
+# The fields tcpi_data_segs_out and tcpi_bytes_sent of Linux's struct tcp_info.
+TCP_INFO = struct.Struct("156xI40xQ")
 
 _profile = cProfile.Profile(builtins=False, subcalls=False)
+
+
+def command(python: str = sys.executable) -> tuple[str, ...]:
+    """Return the `Cluster.command` of counted nodes that the interpreter *python* runs."""
+    return python, "-P", __file__, "serve"
 
 
 @contextmanager
@@ -27,27 +42,103 @@ def python_calls(pids: Sequence[int], directory: Path) -> Iterator[list[int]]:
     for pid in pids:
         os.kill(pid, signal.SIGUSR1)
     yield counts
+    counts += _reports(pids, directory, signal.SIGUSR2)
+
+
+@contextmanager
+def work_of(cluster: Cluster) -> Iterator[Counter[str]]:
+    """Count what all nodes do during a ``with`` statement, in which none may stop. `_work` names the counts."""
+
+    def total() -> Counter[str]:
+        found: Counter[str] = Counter()
+        for report in _reports([node.pid for node in cluster.nodes if node.pid], cluster.folder, signal.SIGRTMAX):
+            found.update(report)
+        return found
+
+    work: Counter[str] = Counter()
+    work.subtract(total())
+    yield work
+    work.update(total())
+
+
+def _reports(pids: Sequence[int], directory: Path, request: signal.Signals) -> list[Any]:
     deadline = time.monotonic() + WAIT_S
+    reports = []
     for pid in pids:
-        os.kill(pid, signal.SIGUSR2)
-    for path in (directory / f"{pid}.calls" for pid in pids):
+        os.kill(pid, request)
+    for path in (directory / f"{pid}.json" for pid in pids):
         while not (path.exists() and (text := path.read_text())):
             if time.monotonic() > deadline:
                 raise DynafastError(f"a node did not write {path} within {WAIT_S:.0f} s")
             time.sleep(0.01)
-        counts.append(int(text))
+        reports.append(json.loads(text))
         path.unlink()
+    return reports
 
 
-def _report(*_: object) -> None:
+# ---- in a node
+
+
+def _report(found: object) -> None:
+    data = Path(sys.argv[sys.argv.index("--data") + 1])
+    (data.parents[1] / f"{os.getpid()}.json").write_text(json.dumps(found))
+
+
+def _report_calls(*_: object) -> None:
     _profile.disable()
     count = sum(entry.callcount for entry in _profile.getstats())
     _profile.clear()
-    data = Path(sys.argv[sys.argv.index("--data") + 1])
-    (data.parents[1] / f"{os.getpid()}.calls").write_text(str(count))
+    _report(count)
+
+
+def _fsyncs() -> int:
+    """Return the number of the log's fsyncs. Their thread reports each with one write, and Linux counts those."""
+    count = 0
+    for thread in Path("/proc/self/task").iterdir():
+        with suppress(OSError):  # it has ended
+            if thread.name != str(os.getpid()) and not (thread / "comm").read_text().startswith("rocksdb"):
+                count += int((thread / "io").read_text().partition("syscw:")[2].split()[0])
+    return count
+
+
+def _traffic() -> Counter[str]:
+    """Return what the open TCP connections have sent."""
+    sent: Counter[str] = Counter()
+    for descriptor in Path("/proc/self/fd").iterdir():
+        with suppress(OSError):  # it is closed, or it is another kind of socket
+            if descriptor.readlink().name.startswith("socket:"):
+                with socket.fromfd(int(descriptor.name), socket.AF_INET, socket.SOCK_STREAM) as one:
+                    packets, size = TCP_INFO.unpack(one.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size))
+                sent.update({"packets": packets, "bytes sent": size})
+    return sent
+
+
+def _work(node: Any) -> dict[str, int]:
+    store = node.cluster.store
+    return {
+        **_traffic(),
+        "fsyncs": _fsyncs(),
+        "bytes stored": store.accepted_bytes,
+        # RocksDB numbers its puts and deletes.
+        "records written": store._database.latest_sequence_number(),
+        # These two concern background work alone.
+        "records read": node.cluster.replica.records_read,
+        "background ns": node.runner.admission._used_cpu_ns,
+    }
+
+
+def _handle_signals() -> None:
+    initialise = Node.__init__
+
+    def initialise_counted(node: Node, **arguments: Any) -> None:
+        initialise(node, **arguments)
+        signal.signal(signal.SIGRTMAX, lambda *_: _report(_work(node)))
+
+    Node.__init__ = initialise_counted  # type: ignore[method-assign, assignment]
+    signal.signal(signal.SIGUSR1, lambda *_: _profile.enable())
+    signal.signal(signal.SIGUSR2, _report_calls)
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGUSR1, lambda *_: _profile.enable())
-    signal.signal(signal.SIGUSR2, _report)
+    _handle_signals()
     sys.exit(main())

@@ -15,6 +15,7 @@ from statistics import median
 from typing import NamedTuple
 
 from bench.load import LoadError
+from bench.machine import cpu_s
 from bench.output import save, table
 from bench.storage.listing import rest
 from dynafast import AtomicSortedMap, Client, DynafastError, SortedMap
@@ -90,17 +91,12 @@ def _item_cases(items: SortedMap | AtomicSortedMap, kind: str, count: int) -> di
 
 def cost_us(case: Case, pids: Sequence[int]) -> tuple[float, float]:
     """Run one round, and return the CPU time of a call: on all nodes, and in the client."""
-
-    def used_ns() -> tuple[int, int]:
-        # Linux's CPU clock of a process: /proc counts in steps of 10 ms, which is the length of a round.
-        return sum(time.clock_gettime_ns(~pid << 3 | 2) for pid in pids), time.thread_time_ns()
-
     names = case.names()
-    nodes, client = used_ns()
+    nodes_s = cpu_s(pids)
+    client_s = time.thread_time()
     if not all(case.call(name) for name in names):
         raise LoadError("a read did not find what was written")
-    nodes_after, client_after = used_ns()
-    return (nodes_after - nodes) / len(names) / 1000, (client_after - client) / len(names) / 1000
+    return (cpu_s(pids) - nodes_s) / len(names) * 1e6, (time.thread_time() - client_s) / len(names) * 1e6
 
 
 def measure(cases: dict[str, Case], pids: Sequence[int], rounds: int) -> list[list[object]]:
