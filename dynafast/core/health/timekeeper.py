@@ -11,8 +11,9 @@ the two. These are the rules:
    no requests until ``dynafast reset-clock`` has been run on its data directory.
 5. Each such reset begins a new *era*, and every node adopts the highest era that it hears of. Counters need that to
    tell the times before a reset from the same times after it.
-6. A region serves alone, so its hosts may advance an unverified clock among themselves. That verifies nothing. If they
-   were wrong by over a minute, rule 4 stops them. A smaller error spreads with the timestamps of their writes.
+6. A region serves alone, so its hosts may make up for their downtime among themselves, until they are first verified.
+   That verifies nothing. If they were wrong by over a minute, rule 4 stops them. A smaller error spreads with the
+   timestamps of their writes, which later writes must exceed.
 
 A report takes time to arrive, so it can only understate a clock. Following reports therefore does not speed time up.
 """
@@ -85,6 +86,7 @@ class Timekeeper(BackgroundTask):
         self._reports: dict[bytes, _ClockReport] = {}
         self._hosts = 0
         self._region: set[str] = set()  # the hosts of this node's region; none without regions
+        self._was_verified = False  # before a suspend
         self._started_ns = self._counted_ns = self._saved_ns = 0
         self._proposed_ns: int | None = None  # when most hosts first voted for a large step
         self._settled_ms: int | None = None  # steady time minus monotonic time, without the latest steps
@@ -166,6 +168,7 @@ class Timekeeper(BackgroundTask):
         now_ns = self.runner.now_ns
         if self._counted_ns and now_ns - self._counted_ns > MAX_OFFSET_MS * MS:
             self._counted_ns = self._started_ns = now_ns
+            self._was_verified |= self._clock.verified
             self._clock.verified = self._clock.alone
 
     def _count(self) -> None:
@@ -206,13 +209,17 @@ class Timekeeper(BackgroundTask):
     def _follow_region(self) -> None:
         """Rule 6: advance an unverified clock to the latest time that most hosts of its region vote for."""
         clock = self._clock
-        if not self._region or clock.verified or clock.ahead or self._awaits_peers():
+        if not self._region or not self._may_lack_downtime() or clock.ahead or self._awaits_peers():
             return
         votes = self._votes(self.runner.now_ns - FRESH_NS)
         ordered = sorted(vote_ms for host, vote_ms in votes.items() if host in self._region)
         most = len(self._region) // 2 + 1
         if len(ordered) >= most:
             self._step(self._within_own_vote(ordered[-most]))
+
+    def _may_lack_downtime(self) -> bool:
+        """Whether the time is unverified since the start. A suspend loses none, as the monotonic clock counts it."""
+        return not (self._clock.verified or self._was_verified)
 
     def _awaits_peers(self) -> bool:
         """Whether other regions may be about to respond. They come first, in case this region's clocks are wrong."""

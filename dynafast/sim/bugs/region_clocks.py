@@ -32,6 +32,11 @@ BUGS = {
         expecting("the cluster's time"),
         instead(Timekeeper, "_awaits_peers", lambda _: False),
     ),
+    "region-votes-after-suspend": Bug(
+        "only-host-of-a-region-is-suspended",
+        (*TOO_FAR_AHEAD, *expecting("the cluster's time")),
+        instead(Timekeeper, "_may_lack_downtime", lambda keeper: not keeper.cluster.clock.verified),
+    ),
     "one-host-speaks-for-region": Bug(
         "one-wrong-clock-in-a-lone-region", TOO_FAR_AHEAD, around(Timekeeper, "_follow_region", _as_the_only_host)
     ),

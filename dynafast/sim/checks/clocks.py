@@ -2,10 +2,11 @@
 
 The times here are *offsets* from the true time of the simulation, in nanoseconds. Histories allow only for the offsets
 that nodes really had while a value lived. Each process checks at every tick that its own is not `is_too_far_ahead`. So
-a wrong clock on a minority of the hosts excuses no early expiry at all, unless those are most hosts of a region.
+a wrong clock on a minority of the hosts excuses no early expiry at all, unless those are most hosts of a region, and
+one of its nodes starts.
 """
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import median_low
@@ -55,7 +56,7 @@ class ClockWatch:
         self._system_ns: dict[str, int] = {}  # host -> the present offset of its system clock
         self.stepped_back: set[str] = set()  # the hosts whose system clock has ever stepped back
         self._allowed_ns = 0
-        self._in_a_region_ns = 0  # the highest offset that most clocks of any region have had
+        self._in_a_region_ns = 0  # the highest offset that most clocks of a region had when it started
         self._apart: list[tuple[int, int]] = []  # the periods in which offsets differed by CALM_NS or more
         self._apart_since_ns = NEVER  # the beginning of such a period that has not ended
 
@@ -118,19 +119,19 @@ class ClockWatch:
             self.allow(fastest[hosts // 2])
         return steady_ns > self._allowed_ns + LEAD_SLACK_NS
 
+    def see_unverified(self, cluster: ClusterState) -> None:
+        """Record what most clocks of its region may tell a node that has not been verified since its start."""
+        hosts: Counter[str] = Counter()
+        for entry in cluster.local_members():
+            hosts[entry.host] = max(hosts[entry.host], self._fastest.get(entry.name, 0))
+        self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts.values()))
+
     def allows_for_region(self, steady_ns: int, cluster: ClusterState) -> bool:
-        """Whether a node may have a steady time because the clocks of most hosts of one region have shown it.
+        """Whether a node may have a steady time because most clocks of a region have shown it to a starting node.
 
         An unverified node may if its own clock has too. Such a time is verified only if it is at most a minute ahead of
         the cluster's, and then becomes the cluster's.
         """
-        regions: defaultdict[int, Counter[str]] = defaultdict(Counter)
-        for entry in cluster.members():
-            hosts = regions[cluster.facts.region_of(entry.zone)]
-            hosts[entry.host] = max(hosts[entry.host], self._fastest.get(entry.name, 0))
-        for hosts in regions.values():
-            self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts.values()))
-
         is_verified = cluster.clock.verified
         limit_ns = self._allowed_ns + MAX_OFFSET_MS * MS if is_verified else self._fastest.get(cluster.own.name, 0)
         if steady_ns > min(limit_ns, self._in_a_region_ns) + LEAD_SLACK_NS:

@@ -41,6 +41,7 @@ class RegionWatch:
         self._lives: Counter[str] = Counter()  # machine -> how often it had started at the last look
         self._excused_ns = 0  # the lag need not cover the writes up to this time
         self._behind: Counter[Process] = Counter()  # for how many looks in a row
+        self._verified: set[Process] = set()  # at some look; these have made up for their downtime
 
     def watch(self) -> None:
         """Check now and from now on, if the cluster has regions."""
@@ -115,6 +116,7 @@ class RegionWatch:
     # ---- the time
 
     def _check_clocks(self, hosts: list[Host]) -> None:
+        self._verified.update(host.running for host in hosts if host.node.cluster.clock.verified)
         self._behind = Counter({host.running: self._behind[host.running] + 1 for host in hosts if self._lags(host)})
         for process, looks in self._behind.items():
             if looks > LOOKS_TO_CATCH_UP:
@@ -125,7 +127,7 @@ class RegionWatch:
         """Whether an unverified node is behind the true time, although its clock and most of its region's are not."""
         cluster = host.node.cluster
         true_ms = EPOCH_MS + host.running.read_ns // MS
-        if cluster.clock.verified or host.skew_ms < 0 or cluster.clock.steady_ms >= true_ms - REPORT_DELAY_MS:
+        if host.running in self._verified or host.skew_ms < 0 or cluster.clock.steady_ms >= true_ms - REPORT_DELAY_MS:
             return False
         on_time = {other.id for other in self._sim.running if other.skew_ms >= 0}
         members = cluster.local_members()

@@ -347,6 +347,7 @@ class Process:
         self.disk.sync()
         self.at()
         self._time = 0  # the node's timestamp at the last tick
+        self._was_verified = False  # whether its clock was at some tick
         host.clocks.see(self)
         self._sleep = Sleep(self.node)
         self._may_wake = False  # whether the next tick is so far away that an event can bring it forward
@@ -377,6 +378,9 @@ class Process:
         before, self._time = self._time, self._core.time
         if self._time < before:
             raise ViolationError("time-advances", f"the time of {self.place} went back")
+        self._was_verified |= cluster.clock.verified
+        if cluster.facts.regions and not self._was_verified:
+            clocks.see_unverified(cluster)
         ahead_ns = (cluster.clock.steady_ms - EPOCH_MS) * MS - self.read_ns
         if ahead_ns > SECOND and clocks.is_too_far_ahead(ahead_ns, len(cluster.members())):
             if cluster.facts.regions and clocks.allows_for_region(ahead_ns, cluster):

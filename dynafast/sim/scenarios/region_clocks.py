@@ -96,6 +96,20 @@ def region_restarts_a_year_ahead(cluster: ScenarioCluster) -> None:
     _recover(cluster)
 
 
+@shaped(nodes=3, regions=2, distance_ms=40)
+def only_host_of_a_region_is_suspended(cluster: ScenarioCluster) -> None:
+    """Its system clock is wrong when it wakes up. It has lost no time, so it waits for the east to verify it."""
+    [host] = _in(cluster, WEST)
+    cluster.put(host, KEY, b"ada", ttl=HOUR_MS, w=6)
+    host.running.pause()
+    host.set_clock(YEAR_MS)
+    cluster.wait(90)
+    host.running.resume()
+    cluster.wait(5)
+    cluster.expect(_lead_ms(cluster, host) < 2000, "the west has the cluster's time")
+    _recover(cluster)
+
+
 @two_regions
 def one_wrong_clock_in_a_lone_region(cluster: ScenarioCluster) -> None:
     """One clock of three is wrong when the east restarts alone. No node follows it."""
