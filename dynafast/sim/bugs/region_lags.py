@@ -1,6 +1,7 @@
 """The injected bugs that understate the lag of a region, although each reachable coordinator has sent its writes."""
 
-from dynafast.core.health.arrivals import Arrivals
+from dynafast._ext.request.view import Peer
+from dynafast.core.health.arrivals import Arrivals, Evidence
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.sim.bugs.patches import Bug, Function, around, instead
 
@@ -25,6 +26,21 @@ def _with_any_reachable(follow_repair: Function, arrivals: Arrivals, _write_quor
 
 def _since_the_start(remembered_ns: Function, lag: RegionLag, region: int) -> object:
     return max(remembered_ns(lag, region), lag._started_ns)
+
+
+def _by_count_of_hosts(without: Function, lag: RegionLag, reached: set[Peer], region: int) -> object:
+    hosts = {peer.host for peer in lag._peers(region)}
+    unreached = hosts - {peer.host for peer in reached}
+    return without(lag, reached, region) if len(unreached) >= min(len(hosts), lag.cluster.facts.local_replicas) else []
+
+
+def _up_to_date_if_empty(complete_ns: Function, lag: RegionLag, region: int) -> object:
+    return complete_ns(lag, region) if lag._members(region) else lag.runner.now_ns
+
+
+def _repair_as_sent(take_ages: Function, lag: RegionLag, peer: Peer, evidence: Evidence, *given: object) -> None:
+    take_ages(lag, peer, evidence, *given)
+    evidence.sent_ns = max(evidence.sent_ns, evidence.repaired_ns)
 
 
 BUGS = {
@@ -53,5 +69,16 @@ BUGS = {
         "only-stale-replica-is-out-of-reach",
         UNDERSTATED,
         instead(RegionLag, "_without", lambda *_: []),
+    ),
+    "lag-counts-hosts": Bug(
+        "only-replica-is-cut-off-beside-a-leaving-host", UNDERSTATED, around(RegionLag, "_without", _by_count_of_hosts)
+    ),
+    "empty-region-has-no-lag": Bug(
+        "region-opens-beside-a-stale-region",
+        UNDERSTATED,
+        around(RegionLag, "_region_complete_ns", _up_to_date_if_empty),
+    ),
+    "repair-vouches-for-hints": Bug(
+        "hint-waits-while-repair-succeeds", UNDERSTATED, around(RegionLag, "_take_ages", _repair_as_sent)
     ),
 }

@@ -1,6 +1,7 @@
 """Scenarios in which a region lacks writes that no reachable coordinator knows of. `RegionWatch` checks the lag."""
 
 from dynafast.core.health.region_lag import RegionLag
+from dynafast.core.membership.leave import Leave
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import Function, applied, around
 from dynafast.sim.checks.regions import RegionWatch
@@ -9,7 +10,7 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, shaped
 from dynafast.storage.interface import Batch, Family
 
-EAST, WEST = range(2)
+EAST, WEST, SOUTH = range(3)
 
 two_regions = shaped(nodes=7, regions=2, distance_ms=40)  # the east has a host to spare
 
@@ -141,3 +142,50 @@ def node_joins_beside_a_stale_region(cluster: ScenarioCluster) -> None:
     cluster.until(lambda: new in cluster.hosts, "the new node is let in")
     cluster.wait(5)
     cluster.expect(cluster.ok(new, Op.STATUS, None)["regions"][WEST]["lag_seconds"], "the new node shows a lag")
+
+
+@shaped(nodes=4, regions=2, replicas=2, distance_ms=40)
+def only_replica_is_cut_off_beside_a_leaving_host(cluster: ScenarioCluster) -> None:
+    """The west has N hosts, but one has given its seat of a key to the other. It must not speak for that key."""
+    east, (leaving, heir) = _begin(cluster)
+    own, partition = leaving.node.cluster, cluster.partition(KEY)
+
+    # It remains a member for as long as it waits for its Redis clients to go.
+    departure = leaving.node.runner.component(Leave)
+    drain_redis = departure.drain_redis
+    departure.drain_redis = lambda: False
+    cluster.leave(leaving, at=leaving)
+    cluster.as_soon_as(lambda: heir.node.cluster.view.own[partition].bit_count() == 2, "the heir has both seats")
+    cluster.wait(3)
+    cluster.cut_off([heir])
+    cluster.put(east[0], KEY, b"ada")
+    cluster.wait(10)
+    cluster.expect(leaving.up and not own.view.own[partition], "the leaving host is a member without that seat")
+    departure.drain_redis = drain_redis
+
+
+@shaped(nodes=2, regions=3, replicas=1, r=1, w=1, distance_ms=40)
+def region_opens_beside_a_stale_region(cluster: ScenarioCluster) -> None:
+    """The south is opened during a cut. It copies from the east, so it lacks what the east lacks."""
+    [east], [west] = _begin(cluster)
+    cluster.cut_off([west])
+    cluster.put(west, KEY, b"ada")
+    cluster.wait(10)
+    new = cluster.sim.make_host(zone="south")
+    cluster.part([new], [west])
+    enter(cluster.sim, new, None, change=new)
+    cluster.until(lambda: cluster.ok(east, Op.STATUS, None)["regions"][SOUTH]["ready"], "the south serves")
+    cluster.wait(3)
+
+
+@shaped(nodes=3, regions=2, replicas=1, r=1, w=1, distance_ms=40)
+def hint_waits_while_repair_succeeds(cluster: ScenarioCluster) -> None:
+    """A fallback has the only copy of a write, and the west's disk refuses it. Repair finds all replicas equal."""
+    (replica, fallback), [west] = _begin(cluster)
+    cluster.cut_off([replica], [fallback])
+    cluster.fill_disks(west)
+    cluster.put(fallback, KEY, b"ada")
+    cluster.wait(60)
+    cluster.expect(not cluster.stores(west, KEY), "the write is still on its way")
+    cluster.heal()
+    _expect_small_lag(cluster, west)
