@@ -39,6 +39,8 @@ SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
 EARLIER_FORMATS = (2, 2, 3, 4, 4)
 GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
 THREE_REGIONS_ONE_IN = 4  # of the seeds that draw regions
+MISDATED_ONE_IN = 6  # likewise
+STRANDED_ONE_IN = 8  # likewise
 COUNTER_USERS = 3
 VISITORS = 4
 PIPELINE_USERS = 2
@@ -263,6 +265,10 @@ def _add_regions(rng: Random, options: Options, count: int, *, draws_faults: boo
         ending = rng.choice(REGION_ENDINGS)
         if ending and not options.workloads and not (options.redis_users and ending in UNBUDGETED):
             options.weights[ending] = 5
+        if not rng.randrange(MISDATED_ONE_IN):
+            options.single_faults += ("misdate_region",)
+        if not rng.randrange(STRANDED_ONE_IN) and not options.workloads:
+            options.single_faults += ("strand_writes",)
 
 
 def _draw_format(rng: Random, options: Options) -> int:

@@ -22,7 +22,7 @@ from dynafast.errors import StoreError
 from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import Op, Status
 from dynafast.sim import features
-from dynafast.sim.checks import derived, excuses, invariants, waiting
+from dynafast.sim.checks import derived, excuses, invariants, reopening, waiting
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.margin import MarginWatch
@@ -335,12 +335,15 @@ class Simulation(SimulatedCluster):
             clock_faults.check_recovered(self)
 
     def last_trial(self) -> None:
-        """Set the time of a cluster with counters back, or perhaps split another cluster. No check can follow either.
+        """Set the time of a cluster with counters back, or perhaps reopen a region of another one, or split it.
 
-        After a reset, the GC epoch lies in the future, so the retry of an atomic change can never learn its outcome.
+        No check can follow any of these. After a reset, the GC epoch lies in the future, so the retry of an atomic
+        change can never learn its outcome.
         """
         if self._counter_users is not None:
             self._counter_users.check_setback(self.unrest)
+        elif reopening.is_drawn(self):
+            reopening.check_reopening(self, self.unrest)
         else:
             waiting.check_drawn_split(self)
 

@@ -87,7 +87,9 @@ BUGS = {
         "regions-open-in-reverse", LOWERS, instead(regions, "choose_keepers", _first_of_the_largest)
     ),
     "region-cannot-close": Bug(
-        "region-is-closed", expecting("may leave the west"), around(member_changes, "may_lose_host", _never_closing)
+        "region-is-closed",
+        (*expecting("may leave the west"), "region-reopens: may not leave"),
+        around(member_changes, "may_lose_host", _never_closing),
     ),
     "hints-stay-in-their-region": Bug(
         "last-host-of-a-region-leaves-with-hints", expecting("has left"), instead(leave, "best_first", _only_local)
@@ -96,7 +98,9 @@ BUGS = {
         "region-with-one-host-is-upgraded", expecting("has 3 seats"), instead(ClusterState, "hear_rules", nothing)
     ),
     "stream-from-any-region": Bug(
-        "new-host-streams-from-its-region", expecting("streams stay"), instead(copying, "best_first", _by_load_alone)
+        "new-host-streams-from-its-region",
+        (*expecting("streams stay"), "region-reopens: streams cross"),
+        instead(copying, "best_first", _by_load_alone),
     ),
     "delete-ignores-regions": Bug(
         "logout-overtakes-a-remote-login", expecting("stays deleted"), instead(misses, "MAY_BE_ELSEWHERE", 0)

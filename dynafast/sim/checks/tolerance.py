@@ -47,7 +47,7 @@ class ToleranceWatch:
                 continue
             found = survived(seated, self._sim.facts)
             for kind, before in self._noted.get(partition, {}).items():
-                if found[kind] < before and not self._is_exempt(kind):
+                if found[kind] < before and not self._is_exempt(kind, seated):
                     what = f"{kind} of partition {partition} survived {before} failed hosts, and now {found[kind]}"
                     raise ViolationError("join-keeps-tolerance", what)
             if are_agreed and found != self._noted.get(partition) and _is_settled(hosts[0].node.cluster, partition):
@@ -60,11 +60,12 @@ class ToleranceWatch:
         is_whole = sum(seats for _, seats in seated) == (1 << self._sim.facts.replicas) - 1
         return seated if is_whole and len({host.label for host in owners}) == len(owners) else None
 
-    def _is_exempt(self, kind: str) -> bool:
-        """Whether the cluster's quorums need every seat of a region, so that its first host must take them all."""
+    def _is_exempt(self, kind: str, seated: Seated) -> bool:
+        """Whether one host has all seats of its region, because the cluster's quorums need them all."""
         facts = self._sim.facts
         needs_all = facts.write_quorum == 1 or facts.local_replicas in (facts.read_quorum, facts.write_quorum)
-        return needs_all and kind == "atomic keys"
+        has_all = any(all(seats >> seat & 1 for seat in facts.seats_in(region)) for region, seats in seated)
+        return needs_all and has_all and kind == "atomic keys"
 
 
 def _is_settled(cluster: ClusterState, partition: int) -> bool:

@@ -11,6 +11,7 @@ from dynafast.sim.checks.excuses import Excuse
 from dynafast.sim.checks.history import KeyHistory
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.faults.budget import Budget
+from dynafast.sim.faults.clock_faults import STEPS_MS
 from dynafast.sim.faults.failures import a_host, a_while, block
 from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, may_be_done, told
 from dynafast.sim.faults.registry import Frequency, assume, fault
@@ -24,6 +25,7 @@ STEP_NS = 100 * MS  # between two looks of an operator who closes or opens a reg
 ONE_WAY = 0.25  # share of the cuts
 WITHOUT_A_KEEPER = 0.15  # share of the cuts at whose end a node with hints is down
 HINTS_NS = 3 * SECOND  # how long such a cut lasts, and then the node's outage at least
+STRANDED_NS = 15 * SECOND  # in which regions compare their replicas several times
 RESTARTS_APART = 0.7  # share of the restarts that find the other regions out of reach
 UNSENT_NS = 1500 * MS  # for how long a region is cut off before it is lost, at most
 DOWN_NS = 20 * SECOND  # how long a restarting region may be down, which is longer than other faults last
@@ -77,6 +79,43 @@ def _cut_until_a_keeper_dies(sim: SimulatedCluster, rng: Random, pairs: list[tup
             sim.network.unblock(*pair)
 
     sim.heal_later(HINTS_NS, undo)
+
+
+@fault("regions", Frequency.ONLY_NAMED)
+def strand_writes(sim: SimulatedCluster, rng: Random) -> str:
+    """Cut W machines off while they take writes. Then keep those writes from their replicas while repair runs.
+
+    Some of the machines die. The others reach only the other regions again, whose disks are full if none has died.
+    """
+    inside, outside = _a_region(sim, rng)
+    assume(sim.may_continue() and not sim.changing and all(host.awake for host in sim.hosts))
+    writers = rng.sample(inside, min(len(inside), sim.options.w))
+    dying = rng.sample(writers, rng.randint(0, len(writers)))
+    until_ns = sim.world.now + HINTS_NS + STRANDED_NS
+    remote = _both_ways(_links(writers, outside))
+    for pair in remote:
+        sim.network.block(*pair)
+    block(
+        sim, rng, _both_ways(_links(writers, [host for host in inside if host not in writers])), HINTS_NS + STRANDED_NS
+    )
+
+    def reconnect() -> None:
+        for pair in remote:
+            for end in sim.network.between(*pair):
+                sim.network.reset(end)
+            sim.network.unblock(*pair)
+        if not sim.faulty:
+            return
+        for host in [host for host in dying if host.awake]:
+            host.kill()
+            sim.heal_later(STRANDED_NS, partial(sim.restart, host))
+        for disk in [host.disk for host in outside if not dying and not host.disk.full]:
+            disk.full = True
+            sim.heal_later(STRANDED_NS, partial(setattr, disk, "full", False))
+
+    sim.heal_later(HINTS_NS, reconnect)
+    sim.lasting.append(lambda: "writes are stranded" if sim.world.now < until_ns else None)
+    return f"on {' '.join(host.name for host in writers)}, of which {len(dying)} die"
 
 
 @fault("regions", Frequency.ONLY_NAMED)
@@ -183,7 +222,23 @@ def restart_region(sim: SimulatedCluster, rng: Random) -> str:
     """Stop all machines of a region, and start them again later. Mostly the link to the others returns after them."""
     inside, outside = _a_region(sim, rng)
     assume(not sim.changing and all(host.awake for host in inside))
-    down_ns = rng.randrange(DOWN_NS)
+    return _restart(sim, rng, inside, outside, rng.randrange(DOWN_NS))
+
+
+@fault("clocks", Frequency.ONLY_NAMED)
+def misdate_region(sim: SimulatedCluster, rng: Random) -> str:
+    """Restart a region as `restart_region` does, but soon, and with some of its clocks ahead for a while."""
+    inside, outside = _a_region(sim, rng)
+    assume(not sim.changing and all(host.awake for host in inside))
+    restarted = _restart(sim, rng, inside, outside, rng.randrange(SECOND))
+    wrong, by_ms = rng.sample(inside, rng.randint(1, len(inside))), rng.choice(STEPS_MS)
+    for host in wrong:
+        host.set_clock(by_ms)
+        sim.heal_later(APART_NS, partial(host.set_clock, 0))
+    return f"{restarted}, {' '.join(host.name for host in wrong)} {by_ms} ms ahead"
+
+
+def _restart(sim: SimulatedCluster, rng: Random, inside: list[Host], outside: list[Host], down_ns: int) -> str:
     is_apart = rng.random() < RESTARTS_APART
     loses_power = all(map(Budget(sim, together=inside).allows_lost_tail, inside))
     for host in inside:
