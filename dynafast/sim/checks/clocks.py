@@ -124,7 +124,8 @@ class ClockWatch:
         hosts: Counter[str] = Counter()
         for entry in cluster.local_members():
             hosts[entry.host] = max(hosts[entry.host], self._fastest.get(entry.name, 0))
-        self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts.values()))
+        if hosts:
+            self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts.values()))
 
     def allows_for_region(self, steady_ns: int, cluster: ClusterState) -> bool:
         """Whether a node may have a steady time because most clocks of a region have shown it to a starting node.
