@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 # The keys of the DynamoDB gateway: see `dynafast.dynamodb.layout`.
-JANITOR_KEY = b"\0dynamodb janitor"
+JANITOR_KEY = b"\0dynamodb janitor"  # beyond the prefix of any token that is meant for tables
 _SHARD = re.compile(r"([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/(items|transactions|[0-9a-f]{12})/([0-9]{1,4})")
 _SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 

@@ -16,6 +16,7 @@ from dynafast._ext.keys import item_key, items_prefix
 from dynafast.client.blocking import Client
 from dynafast.client.calls import Call
 from dynafast.client.calls.atomic import atomic_value
+from dynafast.client.calls.items import JANITOR_ITEMS
 from dynafast.client.counters.layout import CounterWindow, series_prefix, window_id
 from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue, GetResult
@@ -24,7 +25,6 @@ from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.wording import JANITOR_KEY
 
 PROBED_ITEMS = 20
-_JANITOR_ITEMS = ATOMIC_PREFIX + item_key(JANITOR_KEY, b"")
 
 
 class Kind(Enum):
@@ -190,7 +190,7 @@ def _has_any(client: Client, start: bytes, timeout: float) -> bool:
     deadline = time.monotonic() + timeout
     while True:
         keys, cursor, _ = client._run(partial(Call.keys, prefix=start, cursor=cursor, r=1, timeout=timeout))
-        if any(not key.startswith(_JANITOR_ITEMS) for key in keys):
+        if any(not key.startswith(JANITOR_ITEMS) for key in keys):
             return True
         if cursor is None or time.monotonic() > deadline:
             return False

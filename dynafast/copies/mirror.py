@@ -17,6 +17,7 @@ from dynafast._ext.states import StatePage, merge_runs
 from dynafast.backoff import Backoff
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.apply import REQUEST_SIZE, Writer, is_final
+from dynafast.client.calls.items import JANITOR_ITEMS
 from dynafast.client.feed import PackedPage
 from dynafast.client.feed.consumer import Consumer
 from dynafast.copies.handoff import await_handoff
@@ -25,7 +26,6 @@ from dynafast.copies.listing import Listing, part_before, sweep
 from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, copy
 from dynafast.copies.sink import paced
 from dynafast.copies.sources import Stalls, read_states
-from dynafast.copies.states import JANITOR_ITEMS
 from dynafast.errors import (
     AccessDeniedError,
     BadCursorError,

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Sequence
 from dynafast._ext.keys import item_key, items_prefix, split_item
 from dynafast._ext.states import StatePage, merge_runs
 from dynafast.client.calls.apply import HasState, State
+from dynafast.client.calls.items import JANITOR_ITEMS
 from dynafast.client.results import Version
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
@@ -13,7 +14,6 @@ from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT,
 
 __all__ = [
     "ATOMIC_ITEMS",
-    "JANITOR_ITEMS",
     "State",
     "exported_key",
     "exported_state",
@@ -26,7 +26,6 @@ __all__ = [
 ]
 
 ATOMIC_ITEMS = ATOMIC_PREFIX + items_prefix(b"")
-JANITOR_ITEMS = ATOMIC_PREFIX + item_key(layout.JANITOR_KEY, b"")  # its lease changes all the time, and is no data
 
 
 def exported_state(key: bytes, versions: Sequence[Version]) -> State:

@@ -8,8 +8,9 @@ recognise tables without them.
 import re
 from typing import NamedTuple
 
+from dynafast.wording import JANITOR_KEY as JANITOR_KEY
+
 CATALOG_KEY = b""
-JANITOR_KEY = b"\0dynamodb janitor"  # beyond the prefix of any token that is meant for tables
 ITEMS, REGISTERS = "items", "transactions"
 SHARDS_MAX = 128
 

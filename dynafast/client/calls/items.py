@@ -18,7 +18,11 @@ from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError, UnavailableError
 from dynafast.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
-from dynafast.protocol import Op, is_uint
+from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
+from dynafast.wording import JANITOR_KEY
+
+# The stored keys of the DynamoDB gateway's janitor begin with this. They change all the time, and are nobody's data.
+JANITOR_ITEMS = ATOMIC_PREFIX + item_key(JANITOR_KEY, b"")
 
 NAMES_MAX = ITEM_KEY_MAX - len(item_key(b"", b""))  # bytes of a key and the name of an item together
 
