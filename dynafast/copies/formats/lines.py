@@ -73,6 +73,27 @@ class LineWriter:
             self._text.write(_as_json(self._held) + "\n")
 
 
+class _Fields:
+    """A JSON object that remembers which of its fields were read, so that the others can be reported."""
+
+    __slots__ = ("_read", "all")
+
+    def __init__(self, fields: dict[str, Any]) -> None:
+        self.all = fields
+        self._read: set[str] = set()
+
+    def has(self, name: str) -> bool:
+        self._read.add(name)
+        return name in self.all
+
+    def get(self, name: str, default: Any = None) -> Any:
+        self._read.add(name)
+        return self.all.get(name, default)
+
+    def unread(self) -> list[str]:
+        return [name for name in self.all if name not in self._read]
+
+
 @dataclass(slots=True)
 class Marks:
     """What the marks in a file say. It may hold several exports, and its lines may have been sorted.
@@ -85,10 +106,10 @@ class Marks:
     unfinished: int = 0
     has_gaps: bool = False
 
-    def note(self, fields: dict[str, Any]) -> None:
+    def note(self, fields: _Fields) -> None:
         """Count the marks of one line."""
-        self.unfinished += (BEGINS in fields) - (ENDS in fields)
-        self.has_gaps |= HAS_GAPS in fields
+        self.unfinished += fields.has(BEGINS) - fields.has(ENDS)
+        self.has_gaps |= fields.has(HAS_GAPS)
 
 
 class UnusedFields:
@@ -98,36 +119,14 @@ class UnusedFields:
         self._warnings = warnings
         self._seen: set[str] = set()
 
-    def note(self, item: Item) -> None:
-        """Check a line that is valid."""
-        for name in _unused(item.fields):
+    def note(self, line: int, names: Iterable[str]) -> None:
+        """Take the unused fields of a line that is valid."""
+        for name in names:
             if name not in self._seen and len(self._seen) < UNUSED_MAX:
                 self._seen.add(name)
                 remedy = _REMEDIES.get(name, "to store each whole object as the value, pass --key FIELD")
                 text = f"the field {excerpt(name)} is ignored, here and in any later line: {remedy}"
-                self._warnings.add("ignored fields", item.line, text)
-
-
-def _unused(fields: dict[str, Any]) -> Iterator[str]:
-    """Yield the names of the fields that `_exported_row` does not read, also of those inside ``values``."""
-    used = {"expires", "fence", "cluster", BEGINS, ENDS, HAS_GAPS}
-    if _is_item(fields):
-        used |= {_spelling("item_of", fields), _spelling("item", fields), "atomic"}
-    else:
-        used.add(_spelling("key", fields))
-    used.add("values" if "values" in fields else _spelling("value", fields))
-    yield from (name for name in fields if name not in used)
-    for value in fields.get("values", ()):
-        yield from (name for name in value if name not in ("expires", _spelling("value", value)))
-
-
-def _spelling(name: str, fields: dict[str, Any]) -> str:
-    """Return the field from which `_unnamed` takes *name*."""
-    return f"{name}_b64" if f"{name}_b64" in fields else name
-
-
-def _is_item(fields: dict[str, Any]) -> bool:
-    return "item_of" in fields or "item_of_b64" in fields
+                self._warnings.add("ignored fields", line, text)
 
 
 def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
@@ -175,18 +174,19 @@ def read_rows(
     Raises:
         BadRequestError: an object is malformed. The message names its line.
     """
+    marks = marks or Marks()
     for item in read_objects(source, EXPORT_LINE_MAX if field is None else OBJECT_MAX):
-        own = item.fields.get("cluster") == cluster
-        if marks is not None:
-            marks.note(item.fields)
+        fields = _Fields(item.fields)
+        own = fields.get("cluster") == cluster
+        marks.note(fields)
         try:
-            row = _exported_row(item, own=own) if field is None else _user_row(item, field, own=own)
+            row = (
+                _exported_row(item.line, fields, unused, own=own) if field is None else _user_row(item, field, own=own)
+            )
         except UnicodeEncodeError:
             raise BadRequestError(f"line {item.line}: a \\u escape is half of a surrogate pair: correct it") from None
         except (ValueError, TypeError, TooLargeError) as error:
             raise BadRequestError(f"line {item.line}: {error}") from error
-        if field is None and unused is not None:
-            unused.note(item)
         yield row
 
 
@@ -212,9 +212,9 @@ def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
     return str(value).encode()
 
 
-def _stored_key(fields: dict[str, Any]) -> bytes:
+def _stored_key(fields: _Fields) -> bytes:
     """Return the key of an exported line, as `Client.restore_many` takes it."""
-    if not _is_item(fields):
+    if "item_of" not in fields.all and "item_of_b64" not in fields.all:
         return _unnamed("key", fields)
     if not isinstance(atomic := fields.get("atomic", False), bool):
         raise TypeError("the field 'atomic' must be true or false: correct it")
@@ -222,22 +222,28 @@ def _stored_key(fields: dict[str, Any]) -> bytes:
     return ATOMIC_PREFIX + key if atomic else key
 
 
-def _exported_row(item: Item, *, own: bool) -> TextRow:
-    key, default = _stored_key(item.fields), item.fields.get("expires", 0)
-    values = item.fields.get("values", [item.fields])
-    if not isinstance(values, list) or not all(isinstance(value, dict) for value in values):
+def _exported_row(line: int, fields: _Fields, unused: UnusedFields | None, *, own: bool) -> TextRow:
+    key = _stored_key(fields)
+    default = fields.get("expires", 0)
+    listed = fields.get("values", [])
+    if not isinstance(listed, list) or not all(isinstance(value, dict) for value in listed):
         raise TypeError("the field 'values' must be a list of objects. For other data, name the key with --key FIELD")
+    nested = [_Fields(value) for value in listed]
+    values = nested if fields.has("values") else [fields]
     versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default), key)) for value in values]
     if len(versions) > VERSIONS_MAX_COUNT:
         raise ValueError(
             f"a key can have at most {VERSIONS_MAX_COUNT} values, and this one has {len(versions)}: merge some"
         )
-    fence = item.fields.get("fence", 0)
+    fence = fields.get("fence", 0)
     if not is_uint(fence) or (fence and not key.startswith(ATOMIC_PREFIX)):
         raise ValueError(
             "the field 'fence' is the fencing token of an atomic key, a whole number: correct or remove it"
         )
-    return TextRow(item.line, key, versions, own, fence)
+    if unused is not None:
+        for one in (fields, *nested):
+            unused.note(line, one.unread())
+    return TextRow(line, key, versions, own, fence)
 
 
 def _missing(name: str, fields: dict[str, Any], remedy: str) -> ValueError:
@@ -270,15 +276,15 @@ def named(name: str, data: bytes) -> dict[str, Any]:
         return {f"{name}_b64": base64.b64encode(data).decode()}
 
 
-def _unnamed(name: str, fields: dict[str, Any]) -> bytes:
-    if f"{name}_b64" in fields:
+def _unnamed(name: str, fields: _Fields) -> bytes:
+    if fields.has(f"{name}_b64"):
         try:
-            return base64.b64decode(fields[f"{name}_b64"], validate=True)
+            return base64.b64decode(fields.get(f"{name}_b64"), validate=True)
         except (ValueError, TypeError):
             raise ValueError(f"the field '{name}_b64' is not base64: correct it, or put text in {name!r}") from None
-    if name not in fields:
-        raise _missing(name, fields, "for data that is not an export, name the key with --key FIELD")
-    text = fields[name]
+    if not fields.has(name):
+        raise _missing(name, fields.all, "for data that is not an export, name the key with --key FIELD")
+    text = fields.get(name)
     if not isinstance(text, str):
         raise TypeError(f"the field {name!r} must be a string. For other data, name the key with --key FIELD")
     return text.encode()
