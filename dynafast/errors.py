@@ -6,7 +6,7 @@ May not: import anything of the package.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 
@@ -115,6 +115,7 @@ class UnavailableError(RequestError):
 
     code = "unavailable"
     advice = ""
+    _obstacle: Hashable = None  # set by a consumer of the feed
 
     def _lacks(self, what: str) -> bool:
         """Whether *what*, such as "primaries", is the part of the quorum that is lacking. Only the message tells."""

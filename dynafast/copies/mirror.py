@@ -19,13 +19,13 @@ from dynafast.client.calls import Call, Step
 from dynafast.client.calls.apply import REQUEST_SIZE, Writer, is_final
 from dynafast.client.calls.items import JANITOR_ITEMS
 from dynafast.client.feed import PackedPage
-from dynafast.client.feed.consumer import Consumer
+from dynafast.client.feed.consumer import Consumer, obstacle_of
 from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, sleep, target_core
 from dynafast.copies.listing import Listing, part_before, sweep
-from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, copy
+from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, Retries, copy
 from dynafast.copies.sink import paced
-from dynafast.copies.sources import Stalls, read_states
+from dynafast.copies.sources import read_states
 from dynafast.errors import (
     AccessDeniedError,
     BadCursorError,
@@ -77,7 +77,8 @@ class _Changes:
     _is_scanning: bool = False
     _consumer: Consumer | None = None
     _slowness: int = SLOWNESS_MIN  # see `Consumer`
-    _stalls: Stalls = field(default_factory=Stalls)
+    _retries: Retries = field(default_factory=Retries)
+    _final: UnavailableError | None = None  # ends the mirror, once it has applied what has arrived
     _ready: deque[Page[StatePage] | None] = field(default_factory=deque)
 
     def forget(self) -> None:
@@ -87,7 +88,8 @@ class _Changes:
     def read(self) -> Job[Page[StatePage] | None]:
         """See `Source.read`. If a rate limit cuts up a page, only the last part has cursor and `caught_up`."""
         if not self._ready:
-            self._stalls.check()
+            if self._final is not None:
+                raise self._final
             read, self.time = yield from self.ask(self._next_pages)
             self.read_at = yield from now()
             states = (
@@ -123,8 +125,8 @@ class _Changes:
         except DynafastError as error:
             if isinstance(error, UnavailableError):  # the link may be too slow for a large value
                 self._slowness = min(SLOWNESS_MAX, 2 * self._slowness)
-                if self.once:
-                    self._stalls.note(consumer, error)
+                if self.once and self._retries.gives_up(obstacle_of(error)):
+                    self._final = error
             if not pages:
                 raise
             consumer = None  # apply what has arrived: it may be the last that the source ever sends

@@ -3,19 +3,20 @@
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from dynafast.backoff import Backoff
 from dynafast.client.calls import batches
 from dynafast.client.calls.apply import State
+from dynafast.client.feed.consumer import obstacle_of
 from dynafast.copies.jobs import Job, Task, first_of, now, sleep, spawn
 from dynafast.errors import NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError
 
-ATTEMPTS_COUNT = 3  # of one page
+ATTEMPTS_COUNT = 3  # at one obstacle
 RETRY = Backoff(1.0, 4.0)
 WRITING_SIZE = 6 * 1024 * 1024  # bytes; no further write starts while so many are in flight
 TRANSIENT = (NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError)
@@ -129,14 +130,38 @@ def paged(states: Iterable[State]) -> Iterator[Page[Sequence[State]]]:
         yield Page(batch, len(batch), size)
 
 
+class Retries:
+    """Counts the failures of one copy. It gives up once it has failed `ATTEMPTS_COUNT` times at the same obstacle.
+
+    Each call is an obstacle of its own. So is the place where the feed is stuck, which outlasts the call. There, a page
+    does not show that a retry has helped, since a new consumer delivers duplicates, and new writes keep arriving.
+    """
+
+    def __init__(self) -> None:
+        self._failures: Counter[Hashable] = Counter()
+
+    def gives_up(self, obstacle: Hashable) -> bool:
+        """Count a failure at *obstacle*, unless that is None. Return whether it was the last attempt."""
+        if obstacle is not None:
+            self._failures[obstacle] += 1
+        return self._failures[obstacle] >= ATTEMPTS_COUNT
+
+    def run(self, attempt: Callable[[], Job[_T]]) -> Job[_T]:
+        """Run a job, and again after each transient error until the copy gives up."""
+        call = object()
+        pauses = iter(RETRY)
+        while True:
+            try:
+                return (yield from attempt())
+            except TRANSIENT as error:
+                if self.gives_up(call) or self.gives_up(obstacle_of(error)):
+                    raise
+            yield from sleep(next(pauses))
+
+
 def retried(attempt: Callable[[], Job[_T]]) -> Job[_T]:
-    """Run a job, and again after a transient error, a few times at most."""
-    for pause_s in islice(RETRY, ATTEMPTS_COUNT - 1):
-        try:
-            return (yield from attempt())
-        except TRANSIENT:
-            yield from sleep(pause_s)
-    return (yield from attempt())
+    """Run a job that is no part of a `copy`, and again after a transient error, a few times at most."""
+    return Retries().run(attempt)
 
 
 def copy(
@@ -145,7 +170,7 @@ def copy(
     meter: Meter,
     *,
     writers: int = 1,
-    retry: Callable[[Callable[[], Job[Any]]], Job[Any]] = retried,
+    retry: Callable[[Callable[[], Job[Any]]], Job[Any]] | None = None,
 ) -> Job[None]:
     """Move all pages of a source to a sink. The source reads one page ahead. The first error ends the copy.
 
@@ -155,8 +180,9 @@ def copy(
         meter: counts the keys that are written, and limits their rate.
         writers: how many pages are written at once. They may overtake each other, so their keys must differ.
             With one, an error of the source is raised only once no write is in flight.
-        retry: runs each read and each write.
+        retry: runs each read and each write; None: with the `Retries` of this copy.
     """
+    retry = retry or Retries().run
     read: Task[Page[_C] | None] | None = yield from spawn(retry(source.read))
     writes: dict[Task[None], Page[_C]] = {}
 

@@ -3,8 +3,7 @@
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from collections import Counter
-from collections.abc import Callable, Generator, Hashable
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any
 
@@ -19,7 +18,7 @@ from dynafast.client.feed.scan import RING_SIZE, states_in, unread_error
 from dynafast.client.results import GetResult, Version
 from dynafast.copies.archive import AFTER_A_GAP, Row
 from dynafast.copies.jobs import Job, of_source
-from dynafast.copies.pipeline import ATTEMPTS_COUNT, Page
+from dynafast.copies.pipeline import Page
 from dynafast.copies.states import exported_key
 from dynafast.dynamodb import layout
 from dynafast.errors import (
@@ -45,29 +44,6 @@ class UnreadLogsError(FeedGapError):
     """Every key has a quorum, but the feed lacks the logs of too many hosts. Only a copy without logs helps."""
 
 
-class Stalls:
-    """Bounds how often the consumers of one copy may time out at the same obstacle.
-
-    A page does not show that a retry has helped: a new consumer delivers duplicates, and new writes keep arriving.
-    """
-
-    def __init__(self) -> None:
-        self._counts: Counter[Hashable] = Counter()
-        self._final: UnavailableError | None = None
-
-    def note(self, consumer: Consumer, error: UnavailableError) -> None:
-        """Count the error that has ended a consumer, if it is a timeout."""
-        if consumer.obstacle is not None:
-            self._counts[consumer.obstacle] += 1
-            if self._counts[consumer.obstacle] >= ATTEMPTS_COUNT:
-                self._final = error
-
-    def check(self) -> None:
-        """Raise the last timeout if the attempts at its obstacle are used up."""
-        if self._final is not None:
-            raise self._final
-
-
 class StateSource:
     """The states that have changed since a cursor of the feed; without one, all existing states first.
 
@@ -86,7 +62,6 @@ class StateSource:
     ) -> None:
         self._begin = partial(Consumer, prefix, existing=True, follow=False, timeout=timeout_s, logs=logs, local=local)
         self._consumer: Consumer | None = None
-        self._stalls = Stalls()
         self._resume, self._logs, self._has_ended = cursor, logs, False
         self.cursor, self.part = cursor, 0.0
 
@@ -94,12 +69,10 @@ class StateSource:
         """See `Source.read`."""
         if self._has_ended:
             return None
-        self._stalls.check()
         consumer, self._consumer = self._consumer or self._begin(self._resume), None  # an error ends a consumer
         try:
             found = yield from of_source(consumer.packed_page)
         except UnavailableError as error:
-            self._stalls.note(consumer, error)
             unread = error.details.get("unread")
             if isinstance(unread, list) and (yield from of_source(_has_quorums)):
                 hosts = ", ".join(unread)

@@ -90,9 +90,6 @@ class Consumer:
         slowness: by how much to multiply *timeout*, and the patience with a silent node, for a slow link.
         logs: if false, only the existing keys are read, and the page behind the last one has caught up.
         local: see `Scan`. It excludes *logs*.
-
-    Attributes:
-        obstacle: see `Place.obstacle`. It is None until the consumer has timed out.
     """
 
     def __init__(
@@ -120,7 +117,6 @@ class Consumer:
             raise BadCursorError(f"the cursor is from the middle of a scan of another prefix: {REMEDY}")
         if self._saved and bool(self._saved.logs) != logs:
             raise BadCursorError("the cursors of state_pages and of the change feed are not interchangeable")
-        self.obstacle: Hashable = None
         self._phase = Phase.CONNECTING
         self._deadline = _Deadline(timeout_s, follow)
         self._requests = Requests(timeout_s, slowness)
@@ -171,8 +167,10 @@ class Consumer:
                 if core.closed:
                     raise NotReachedError("the client is closed")
                 if core.clock() >= self._deadline.at:
-                    self.obstacle = self._place.obstacle()
-                    raise self._overdue()
+                    error = self._overdue()
+                    if isinstance(error, UnavailableError):
+                        error._obstacle = self._place.obstacle()
+                    raise error
                 self._send(core)
                 now = core.clock()
                 until = min([self._deadline.at, *(one.due for one in self._askers() if one.due > now)])
@@ -294,3 +292,8 @@ class Consumer:
         self._place.scan = None if window.next is None else (self._prefix, window.next)
         if window.next is None:
             self._phase = Phase.TAILING
+
+
+def obstacle_of(error: DynafastError) -> Hashable:
+    """Return the `Place.obstacle` at which a consumer has timed out with *error*; None for any other error."""
+    return error._obstacle if isinstance(error, UnavailableError) else None

@@ -1,7 +1,7 @@
 """The injected bugs in the rules by which a cluster continues while members stay down."""
 
 from dynafast.client.feed.cursor import Place
-from dynafast.copies import sources
+from dynafast.copies import pipeline, sources
 from dynafast.core.cluster import entries
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.health.hint_reports import HintReports
@@ -51,7 +51,7 @@ BUGS = {
         instead(sources, "_has_quorums", skipped(result=True)),
     ),
     "pages-renew-retries": Bug(
-        "backup-gives-up-beside-writes", ("backups-work",), instead(sources.Stalls, "check", nothing)
+        "backup-gives-up-beside-writes", ("backups-work",), instead(pipeline, "obstacle_of", nothing)
     ),
     "retries-never-renewed": Bug(
         "backup-outlasts-several-outages", (f"{BACKUP} succeeds",), instead(Place, "obstacle", lambda _place: True)
