@@ -11,6 +11,7 @@ from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.repair import anti_entropy
 from dynafast.errors import HintsFullError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.faults.operators import enter
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.storage.memory import MemoryStore
@@ -209,3 +210,20 @@ def test_a_piece_whose_write_is_refused_does_not_hold_up_the_next():
     steps.run([], lambda: ran.append("next"))
     cluster.run_until(lambda: ran)
     assert ran == ["next"]
+
+
+def test_expired_values_need_the_same_majority_as_any_agreement():
+    """Three hosts keep the seats of an empty region too. Any two of them can agree."""
+    stage = ScenarioCluster(nodes=1, regions=2)
+    stage.begin()
+    for _ in range(2):
+        host = stage.sim.make_host(zone="east")
+        enter(stage.sim, host, None, change=host)
+    stage.until(lambda: len(stage.hosts) == 3, "the new nodes are let in")
+    stage.rest()
+    dead, *others = stage.hosts
+    stage.take_down(dead)
+    plant(others, 10, b"value")
+    stage.wait(30)
+    for host in others:
+        assert status(stage, host)["garbage"] | {"oldest_ms": 0} == NO_GARBAGE | {"tombstones": 10}

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from dynafast._ext.request import expiring
-from dynafast._ext.request.counting import has_seats, majority
+from dynafast._ext.request.counting import can_agree, hosts_to_agree
 from dynafast._ext.request.expiring import Proposal
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.triage import GarbagePage, PageQueue
@@ -181,18 +181,20 @@ class AtomicExpiry(BackgroundTask):
         return len(page.peers) == 1 and all(own[partition] == every_seat for partition in page.partitions)
 
     def _may_be_majority(self, page: GarbagePage, voters: Iterable[Peer]) -> bool:
-        return _count_hosts(voters) >= min(majority(self.cluster.facts.replicas), _count_hosts(page.peers))
+        return _count_hosts(voters) >= hosts_to_agree(_count_hosts(page.peers), self.cluster.facts.local_replicas)
 
     def _majorities(self, page: GarbagePage, count: int, responses: Responses) -> list[bool]:
         """Return for each of *count* keys whether a majority of its seats has voted."""
-        replicas, hosts = self.cluster.facts.replicas, _count_hosts(page.peers)
+        facts = self.cluster.facts
+        hosts = _count_hosts(page.peers)
         voters = [peer.host for peer in responses.results]
         columns = [
             seats if _are_seats(seats) and len(seats) == count else bytes(count) for seats in responses.results.values()
         ]
         rows = list(zip(*columns, strict=True))
         enough = {
-            row: has_seats(zip(voters, row, strict=True), majority(replicas), hosts, replicas) for row in set(rows)
+            row: can_agree(zip(voters, row, strict=True), hosts, facts.replicas, facts.local_replicas)
+            for row in set(rows)
         }
         return [enough[row] for row in rows]
 
