@@ -1,7 +1,8 @@
 """What a caller can do about an unavailable read or write, and what that gives up; or about a missing feed."""
 
+import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from dynafast.errors import UnavailableError
 from dynafast.protocol import Op
@@ -10,11 +11,51 @@ _RETRY = "Retry when more nodes are up"
 _STALE = "the read may then miss acknowledged writes"
 _UNSEEN = "until the other replicas have the write, reads may miss it"
 _DEGRADE = ". To lower the quorum only during an outage, pass degrade=True"
+_PARTS = {"replicas": "replicas", "primaries": "primaries", "synced": "synced replicas", "hosts": "distinct hosts"}
+_SCOPES = {
+    "": "",
+    "all-regions": " across regions",
+    "other-region": " in another region",
+    "own-region": " in this region",
+}
 
 
-def lacks_own_replica(message: str) -> bool:
-    """Whether the *message* of an unavailable get says that only fallbacks have responded."""
-    return message.startswith("needed 1 primaries")
+class Lack(NamedTuple):
+    """What a quorum is short of. Its text goes into an error's message, and its fields into the details.
+
+    Attributes:
+        lacks: a key of `_PARTS`.
+        scope: a key of `_SCOPES`. It is empty unless the quorum spans regions.
+    """
+
+    lacks: str = "replicas"
+    scope: str = ""
+
+    def __str__(self) -> str:
+        return _PARTS[self.lacks] + _SCOPES[self.scope]
+
+    def details(self) -> dict[str, str]:
+        """Return the fields that differ from the usual case."""
+        return {name: value for name, value in self._asdict().items() if value != self._field_defaults[name]}
+
+
+def lack_in(message: str, details: Mapping[str, Any]) -> Lack:
+    """Return what an ``unavailable`` response says is lacking."""
+    if told := {name: details[name] for name in Lack._fields if name in details}:
+        return Lack(**told)
+    # Releases up to 0.4.0 tell it only in these words.
+    found = re.match(r"needed \d+ (primaries|synced)", message)
+    return Lack(found[1] if found else "replicas", "all-regions" if " across regions" in message else "")
+
+
+def lacks_primaries(error: UnavailableError) -> bool:
+    """Whether there were enough replicas, but too many of them were fallbacks."""
+    return lack_in(str(error.args[0]), error.details).lacks == "primaries"
+
+
+def lacks_own_replica(message: str, details: Mapping[str, Any]) -> bool:
+    """Whether an unavailable get says that only fallbacks have responded."""
+    return details.get("needed") == 1 and lack_in(message, details).lacks == "primaries"
 
 
 def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
@@ -24,27 +65,28 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
     if op not in (Op.GET, Op.PUT, Op.RANGE, Op.SCAN):
         return ""
     names, cost = (("w", "pw", "dw"), _UNSEEN) if op == Op.PUT else (("r", "pr"), _STALE)
+    lacks, scope = lack_in(str(error.args[0]), error.details)
     first = "Free disk space" if error.details.get("full") else _RETRY
-    if " across regions" in str(error.args[0]):
+    if scope == "all-regions":
         first = "Retry when another region can be reached"
     needed, reachable = error.details.get("needed"), error.details.get("reachable")
     if not (isinstance(needed, int) and isinstance(reachable, int) and reachable < needed):
         return first
-    if lacks_own_replica(str(error)) and not options.get(names[1]):
+    if lacks == "primaries" and needed == 1 and not options.get(names[1]):
         return f"{first}: none of the key's own replicas can be reached"
-    can_degrade = op != Op.SCAN and (reachable > 0 or (op == Op.PUT and error._lacks("primaries")))
+    can_degrade = op != Op.SCAN and (reachable > 0 or (op == Op.PUT and lacks == "primaries"))
     degrade = _DEGRADE if can_degrade else ""
-    if error._lacks("primaries") and op != Op.RANGE:
+    if lacks == "primaries" and op != Op.RANGE:
         remedy = f"pass {names[1]}={reachable}" if reachable else f"do without {names[1]}"
         return f"{first}, or {remedy}: {cost}{degrade}"
-    if error._lacks("synced"):
+    if lacks == "synced":
         remedy = f"pass dw={reachable}" if reachable else "do without dw"
         return f"{first}, or {remedy}: a power cut may then lose the write{degrade}"
     remedies = []
     if reachable:
         lower = [name for name in names if options.get(name, needed if name == names[0] else 0) > reachable]
         remedies.append(" and ".join(f"{name}={reachable}" for name in lower or names[:1]))
-        if op == Op.PUT and " across regions" in str(error.args[0]):
+        if op == Op.PUT and scope == "all-regions":
             cost += ", and it is lost if this region is"
         elif op == Op.PUT:
             cost += f", and it is lost if {'one disk fails' if reachable == 1 else f'{reachable} disks fail'}"

@@ -117,10 +117,6 @@ class UnavailableError(RequestError):
     advice = ""
     _obstacle: Hashable = None  # set by a consumer of the feed
 
-    def _lacks(self, what: str) -> bool:
-        """Whether *what*, such as "primaries", is the part of the quorum that is lacking. Only the message tells."""
-        return str(self.args[0]).startswith(f"needed {self.details.get('needed')} {what}")
-
     def __str__(self) -> str:
         return f"{super().__str__()}. {self.advice}" if self.advice else super().__str__()
 

@@ -15,7 +15,7 @@ quorums that no node can reach.
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from dynafast.advice import advice, lacks_own_replica
+from dynafast.advice import advice, lacks_own_replica, lacks_primaries
 from dynafast.backoff import Backoff
 from dynafast.errors import (
     DynafastError,
@@ -616,7 +616,7 @@ cdef bint _are_replicas_dead(Exchange exchange) except -1:
     """Whether a get has reached only fallbacks while nodes are known to be down. A delete then writes at once."""
     if exchange.request.op != GET or exchange.core.ring is None or not exchange.core.ring.dead:
         return False
-    return lacks_own_replica(str(exchange.failure))
+    return lacks_own_replica(str(exchange.failure), exchange.failure.details)
 
 
 cdef object _outcome(Exchange exchange, failure):

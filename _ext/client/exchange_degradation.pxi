@@ -55,7 +55,7 @@ cdef class Degradation:
         if self.overloaded:
             return False
         _cap(options, primaries, reachable)
-        if reachable and not refusal._lacks("primaries"):
+        if reachable and not lacks_primaries(refusal):
             options[quorum] = min(options.get(quorum, needed), reachable)
             _cap(options, "dw", reachable)
         if options == before:

@@ -471,9 +471,8 @@ cdef class Get(Quorum):
 
     cdef int give_up(self) except -1:
         what, needed, could = self.lacking(pending=True)
-        return self.refuse(
-            "unavailable", f"needed {needed} {what}, reachable {could}", {"needed": needed, "reachable": could},
-        )
+        details = {"needed": needed, "reachable": could, **what.details()}
+        return self.refuse("unavailable", f"needed {needed} {what}, reachable {could}", details)
 
     cdef bint hopeless(self) noexcept:
         return Quorum.hopeless(self) or not self.waits()

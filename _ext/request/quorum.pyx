@@ -13,6 +13,7 @@ A region with a single host holds only the seats that the cluster's own quorums 
 A request that wants more of them, such as ``r=3``, also asks the node in another region that keeps the rest.
 """
 
+from dynafast.advice import Lack
 from dynafast.errors import BadRequestError, UnavailableError
 
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
@@ -111,7 +112,7 @@ cdef class Quorum(NodeOperation):
         if self.hopeless():
             what, needed, could = self.lacking(pending=True)
             full = self.full_disks()
-            details = {"needed": needed, "reachable": could}
+            details = {"needed": needed, "reachable": could, **what.details()}
             if full:
                 raise UnavailableError(
                     f"needed {needed} {what}, reachable {could}: the disks of {full} more refuse writes",
@@ -330,7 +331,7 @@ cdef class Quorum(NodeOperation):
         return not (self.enough(primaries=False, pending=True) and self.enough(primaries=True, pending=True))
 
     def lacking(self, bint pending):
-        """Return ``(what, number needed, number there)`` for the part of the quorum that is not met.
+        """Return ``(Lack, number needed, number there)`` for the part of the quorum that is not met.
 
         *pending*: include the answers that may still come.
         """
@@ -346,14 +347,15 @@ cdef class Quorum(NodeOperation):
         cdef tuple numbers = missing(tally, wanted, least)
         cdef int local = self.table.local_quorum
         if tally.replicas < least <= min(tally.seats, tally.nodes):
-            what = "distinct hosts"
+            what = "hosts"
         if numbers is not None:
-            return (f"{what} across regions" if spans else what, *numbers)
+            return (Lack(what, "all-regions" if spans else ""), *numbers)
         if not spans:
             return None
         if not _has_remote_vote(self, pending, synced):
-            return f"{what} in another region", 1, 0
-        return self.short_of(f"{what} in this region", self.hosts_for(local), local, pending, primaries, synced)
+            return Lack(what, "other-region"), 1, 0
+        numbers = self.short_of(what, self.hosts_for(local), local, pending, primaries, synced)
+        return numbers and (numbers[0]._replace(scope="own-region"), *numbers[1:])
 
     cdef int check_quorum(self) except -1:
         """Answer the client as soon as the outcome is certain. End the request when no node can answer any more."""

@@ -294,7 +294,7 @@ cdef class Replication(Quorum):
         """See `Quorum`; if nothing else is lacking, it is nodes that have fsynced the write."""
         cdef int wanted = self.write.options.durable
         return Quorum.lacking(self, pending) or self.short_of(
-            "synced replicas", self.hosts_for(wanted), wanted, pending, primaries=False, synced=True
+            "synced", self.hosts_for(wanted), wanted, pending, primaries=False, synced=True
         )
 
     # ---- responding

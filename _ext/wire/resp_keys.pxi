@@ -217,7 +217,8 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
         return _fail(conn, id, code, message, details, conn.kinds[id & SLOT_MASK] == PLAIN_SET)
     if code == "conflict" and request.version is not None:
         return _on_conflict(conn, id)
-    if code == "unavailable" and request.overwrite and lacks_own_replica(message) and conn.handler.may_be_split():
+    has_only_fallbacks = code == "unavailable" and lacks_own_replica(message, details)
+    if has_only_fallbacks and request.overwrite and conn.handler.may_be_split():
         if injected("del-needs-a-replica"): return _fail(conn, id, code, message, details, False)
         conn.begin_request()                # `_on_found` settles a request, and so does the caller
         return _on_found(conn, id, NULL, -1, 0, None, IN_DOUBT)

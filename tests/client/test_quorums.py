@@ -144,3 +144,20 @@ def test_atomic_keys_and_restores_are_offered_no_lower_quorum(survivor: Cluster)
 )
 def test_advice_for_rarer_causes(op: Op, options: dict, what: str, details: dict, expected: str) -> None:
     assert re.match(expected, advice(UnavailableError(f"needed 2 {what}", {"needed": 2, **details}), op, options))
+
+
+@pytest.mark.parametrize(
+    ("words", "told", "expected"),
+    [
+        ("primaries", {"lacks": "primaries"}, "or pass pw=1: "),
+        ("synced replicas", {"lacks": "synced"}, "or pass dw=1: "),
+        ("replicas across regions", {"scope": "all-regions"}, "Retry when another region can be reached"),
+    ],
+)
+def test_advice_follows_the_details_or_else_the_words_of_earlier_releases(
+    words: str, told: dict, expected: str
+) -> None:
+    numbers = {"needed": 2, "reachable": 1}
+    reworded = advice(UnavailableError("any other words", numbers | told), Op.PUT, {})
+    assert expected in reworded
+    assert reworded == advice(UnavailableError(f"needed 2 {words}, reachable 1", numbers), Op.PUT, {})

@@ -69,7 +69,8 @@ def test_a_write_is_taken_with_every_replica_of_the_key_dead() -> None:
     client = pipe(outside[0])
     assert client.ask(Op.PUT, b"k", b"v", None, W1, {})[PUT_RECEIPT] == [2, 2, 0, 2, 2, 5]
     refused = client.ask(Op.PUT, b"k", b"w", None, W3, {"pw": 1})
-    assert refused[CODE:] == ["unavailable", "needed 1 primaries, reachable 0", {"needed": 1, "reachable": 0}]
+    details = {"needed": 1, "reachable": 0, "lacks": "primaries"}
+    assert refused[CODE:] == ["unavailable", "needed 1 primaries, reachable 0", details]
     found = client.ask(Op.GET, b"k", {})
     assert values(found) == [b"v"]
     assert found[RECEIPT][5] & 4, "no primary answered, and the receipt says so"

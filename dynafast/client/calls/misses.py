@@ -9,6 +9,7 @@ from enum import Enum, auto
 from typing import Any
 
 from dynafast._ext.client.messages import Request
+from dynafast.advice import lacks_primaries
 from dynafast.client.calls.base import BaseCalls, Step
 from dynafast.client.results import GetResult
 from dynafast.errors import DynafastError, UnavailableError
@@ -59,7 +60,7 @@ class MissCalls(BaseCalls):
 
 def reached_only_fallbacks(outcome: object) -> bool:
     """Whether a read has failed because none of the key's own replicas responded."""
-    return isinstance(outcome, UnavailableError) and outcome._lacks("primaries")
+    return isinstance(outcome, UnavailableError) and lacks_primaries(outcome)
 
 
 def unproven_miss(found: GetResult) -> UnavailableError | None:
