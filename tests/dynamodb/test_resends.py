@@ -15,8 +15,13 @@ import pytest
 
 from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.items import receipts
+from dynafast.dynamodb.items.times import AGE_MAX_S
+from dynafast.dynamodb.memory import sequential
+from dynafast.dynamodb.operations import perform
+from dynafast.dynamodb.steps import Write
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Table
+from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.testing import Cluster
 from tests.dynamodb.bank import (
     ADA,
@@ -51,6 +56,23 @@ def test_a_copy_gets_the_first_answer_and_changes_nothing(name):
     expected = state()
     assert bank.send(*request, "copied") == first
     assert state() == expected
+
+
+@pytest.mark.parametrize("expires", [False, True], ids=["deleted", "expired"])
+def test_a_copy_that_stalls_in_its_gateway_and_then_at_a_node_changes_nothing(expires):
+    """Its write expects an absent item. The item must not be absent again while that write can take effect."""
+    bank = Bank()
+    bank.send(*ttl(True))
+    put = ("PutItem", {**NAMED, "Item": item(id="ada", until=int(bank.now) - 1)}) if expires else PUT
+    steps = sequential(perform(bank.context("copied"), *put))
+    step = next(steps)
+    while not isinstance(step, Write):
+        step = steps.send(bank.perform(step))
+    assert code(bank.send(*put, "copied")) == "ok"
+    if not expires:
+        bank.send(*DELETE)
+    bank.advance(AGE_MAX_S + TIMEOUT_MAX_MS / 1000)
+    assert bank.perform(step) is None
 
 
 def test_the_token_of_a_canceled_transaction_is_free_for_the_next_call():
@@ -95,7 +117,7 @@ def test_refusals_do_not_keep_an_expired_item_alive():
     taken = []
     for _ in range(10):
         taken.append(code(bank.send("PutItem", take)) == "ok")
-        bank.advance(envelope.GRACE_S * 0.4)
+        bank.advance(receipts.REMEMBERED_S * 0.4)
     assert taken == [True, False, False, False] * 2 + [True, False]
 
 

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from dynafast.dynamodb import errors
 from dynafast.dynamodb.background import janitor
-from dynafast.dynamodb.data import envelope, keys, numbers
-from dynafast.dynamodb.items import indexes, queries, storage, transactions
+from dynafast.dynamodb.data import keys, numbers
+from dynafast.dynamodb.items import indexes, queries, receipts, storage, transactions
 from dynafast.dynamodb.memory import Memory, sequential
 from dynafast.dynamodb.steps import Address, Operation, Pause, Read, Together, Write
 from dynafast.dynamodb.tables import catalog
@@ -118,7 +118,7 @@ def test_ttl_applies_to_existing_items_and_can_be_switched_off(shop: Shop) -> No
     shop.put(*(item("a", number, until=time, color="red") for number, time in enumerate(times)))
     switch(True)
     assert len(shop.all(queries.scan, None)) == 5
-    shop.memory.advance(envelope.GRACE_S + 1)
+    shop.memory.advance(receipts.REMEMBERED_S + 1)
     assert [one["s"]["N"] for one in shop.all(queries.scan, "colors")] == ["1", "2", "3", "4"]
     switch(False)
     shop.memory.advance(2000)

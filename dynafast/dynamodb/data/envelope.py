@@ -17,14 +17,12 @@ from dynafast.limits import TTL_MAX_MS
 STATE, LOCK = b"DS1", b"DL1"  # the kind of envelope, and the version of its format
 STREAMED = b"DS2"  # a state that is pinned or has an outbox, which an older gateway would drop
 STATES = (STATE, STREAMED)
-GRACE_S = 60.0  # an item outlives its TTL attribute, and its last write, by so long
+GRACE_S = 60.0  # an item outlives its TTL attribute by so long
 PLACEHOLDER_S = 60.0
 _HEAD = struct.Struct(">3sII")
 _BODY = _HEAD.size
 _PLAIN = b"[0,null,{}"  # the epoch, expiry and marks of most items, which spares them the JSON library
 _OUTBOX = b"\n"  # ends the JSON after the item, which has no line break
-
-assert GRACE_S >= receipts.REMEMBERED_S, "An item must not expire while its retry records are needed."
 
 
 @dataclass(slots=True)
@@ -117,8 +115,13 @@ def store(address: Address, state: State, version: int, now: float) -> Write:
     if state.item is None:
         needed_s = receipts.needed_s(state.receipts, now)
         return Write(address, encode(state), version, needed_s) if needed_s else Write(address, None, version)
-    ttl = None if state.expires is None else max(state.expires - now, 0.0) + GRACE_S
+    ttl = None if state.expires is None else max(state.expires + GRACE_S - now, receipts.REMEMBERED_S)
     return Write(address, encode(state), version, ttl if ttl is None or ttl * 1000 < TTL_MAX_MS else None)
+
+
+def kept_until(expires: float, listed: bytes) -> float:
+    """Return when an item with this TTL attribute goes. It stays while the receipt of its last write is needed."""
+    return max(expires + GRACE_S, receipts.last_write(listed) + receipts.REMEMBERED_S)
 
 
 def placeholder(address: Address) -> Write:

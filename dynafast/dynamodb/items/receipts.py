@@ -31,14 +31,14 @@ from dynafast.limits import TIMEOUT_MAX_MS
 
 KEPT_MAX_COUNT = 64  # with their responses
 KEPT_S = 300
-REMEMBERED_S = 60.0  # how long the name of a request is kept at least, even by a deleted item
+# The name of a request is kept at least so long, even by a deleted item. A copy that was waiting already may begin its
+# write until it is too old. That write may wait at a paused node, and two gateways may differ on the time.
+REMEMBERED_S = times.AGE_MAX_S + TIMEOUT_MAX_MS / 1000 + times.FUTURE_S
 GROUP_COUNT = 64  # names in a group
 GROUPS_MAX_COUNT = 8
 RESPONSE_MAX = 200  # bytes of JSON
 ERROR_MAX = 400
 NONE = b"[]"
-
-assert REMEMBERED_S * 1000 >= TIMEOUT_MAX_MS, "A retry record must outlast a write that waits at a paused node."
 
 _GROUP = "*"
 _NAME_LENGTH = 12

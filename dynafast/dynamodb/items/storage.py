@@ -97,7 +97,7 @@ def refuse(context: Context, address: Address, old: State, version: int, error: 
         return True
     now = context.time()
     kept = stored = replace(old, receipts=receipts.with_refusal(context.request_id, old.receipts, error, now))
-    if old.expires is not None and now > max(old.expires, receipts.last_write(old.receipts)) + envelope.GRACE_S:
+    if old.expires is not None and now > envelope.kept_until(old.expires, old.receipts):
         stored = lapsed(kept, now)  # or refusals would keep an expired item alive
     try:
         written = yield envelope.store(address, stored, version, now)

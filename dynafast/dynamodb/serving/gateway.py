@@ -14,8 +14,6 @@ from dynafast import AsyncClient
 from dynafast.dynamodb import errors
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.driver import Driver, start_task
-from dynafast.dynamodb.items.receipts import REMEMBERED_S
-from dynafast.dynamodb.items.times import AGE_MAX_S
 from dynafast.dynamodb.operations import is_write, perform
 from dynafast.dynamodb.scheduler import Done, Run
 from dynafast.dynamodb.steps import Context
@@ -38,8 +36,6 @@ WATCH_S = 0.5  # between two looks for requests that take too long
 DISCOVERY_S = 10.0  # between two reads of the cluster's members
 FINISH_S = 1.0  # a gateway that stops waits so long for what requests have left to do
 RECHECK_S = 1.0  # a health check waits so long for a cluster that was unreachable
-
-assert AGE_MAX_S + TIMEOUT_S < REMEMBERED_S, "A retry record must outlast the last write of a stalled copy."
 
 _T = TypeVar("_T")
 Handling: TypeAlias = Generator[Callable[[Done], object] | None, Any, _T]  # a part of the handler of a `Connection`

@@ -6,7 +6,6 @@ from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.data.envelope import State
 from dynafast.dynamodb.data.values import item_size
 from dynafast.dynamodb.errors import Throttling
-from dynafast.dynamodb.items import receipts
 from dynafast.dynamodb.steps import Context
 from dynafast.dynamodb.streams import records
 from dynafast.dynamodb.streams.records import Event, StreamRecord
@@ -94,7 +93,7 @@ def expiry(state: State) -> float | None:
     """Return when a gateway must delete an item because no node will; None: never."""
     if not state.pinned or state.expires is None:
         return None
-    return max(state.expires, receipts.last_write(state.receipts)) + envelope.GRACE_S
+    return envelope.kept_until(state.expires, state.receipts)
 
 
 def has_expired(state: State, now: float) -> bool:
