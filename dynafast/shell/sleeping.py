@@ -5,8 +5,9 @@ records, or opens connections. So a few counters tell whether anything is going 
 """
 
 from dynafast.core.background.admission import TICK_NS as TICK_NS
+from dynafast.core.cluster.heartbeats import PING_NS
 from dynafast.core.health.doubt import LEASE_NS
-from dynafast.core.health.failure_detector import PAUSE_NS, PING_NS, FailureDetector
+from dynafast.core.health.failure_detector import PAUSE_NS, FailureDetector
 from dynafast.core.membership.member_changes import HEARD_NS
 from dynafast.core.node import Node
 from dynafast.shell.sync_interval import INTERVAL_NS

@@ -1,8 +1,12 @@
 """Who is suspected, when, and for how long."""
 
+from unittest.mock import patch
+
 import pytest
 
+from dynafast.core.cluster import heartbeats
 from dynafast.core.health.failure_detector import PATIENCE_MAX_NS, PATIENCE_MIN_NS, PeerWatch
+from dynafast.core.health.timekeeper import Timekeeper
 from tests.core.harness import MS, Cluster, Member
 from tests.core.redis import RedisPipe
 from tests.core.stories import pause, resume, run_ms
@@ -157,3 +161,27 @@ def test_heartbeats_grow_rarer_with_the_number_of_peers() -> None:
         run_ms(cluster, 1_000)
         counts.append(before)
         assert all(len(member.node.cluster.reports) == size - 1 for member in cluster.members)
+
+
+@pytest.fixture(params=[2, 100, 500], ids="as-with-{}-peers".format)
+def trio_of_many(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """Three nodes whose heartbeats are as rare as in a larger cluster."""
+    cluster = Cluster(3)
+    for name in ("LOOK_EACH_NS", "PING_EACH_NS"):
+        monkeypatch.setattr(heartbeats, name, getattr(heartbeats, name) * request.param // 2)
+    run_ms(cluster, 6000)
+    return cluster
+
+
+def test_a_peer_has_heard_the_time_of_a_sweep_or_has_closed_its_link(trio_of_many: Cluster) -> None:
+    cluster = trio_of_many
+    sweeper, other, _ = cluster.members
+    peer = other.node.cluster.peers[sweeper.node.cluster.own.id]
+    link = peer.link
+    cluster.run_until(lambda: peer.heard_ns == cluster.now_ns)
+    heard_ns = peer.heard_ns
+    cluster.hold(sweeper, other)
+    with patch.object(Timekeeper, "expired_by", autospec=True, return_value=None) as expired_by:
+        cluster.run_until(lambda: peer.link is not link)
+    assert all(cluster.now_ns - heard_ns <= call.args[1] * MS for call in expired_by.call_args_list)
+    assert expired_by.called

@@ -6,6 +6,7 @@
 * `seats`: which nodes serve each partition now.
 * `sources`: from which of them a node should copy.
 * `tolerance`: how many hosts may fail.
+* `heartbeats`: how often they hear from each other.
 * `identity`: what a data directory stores of all this.
 * `state`: `ClusterState` joins them, and derives the view that requests use.
 """

@@ -18,6 +18,7 @@ from functools import partial
 from dynafast._ext.data.gc import STEP_COST
 from dynafast._ext.request.triage import Triage
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.heartbeats import LOOK_NS, PING_NS, stretch_ns
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.atomic_expiry import AtomicExpiry
@@ -25,12 +26,12 @@ from dynafast.core.gc.backlog import Backlog
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.gc.page_steps import PageSteps
-from dynafast.core.health.failure_detector import HOPELESS_NS, LOOK_NS, PING_NS
+from dynafast.core.health.failure_detector import HOPELESS_NS
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
 
-MARGIN_MS = 6_000  # how long a peer may take to hear this node's time
+MARGIN_MS = 6_000  # how long a peer in a small cluster may take to hear this node's time
 REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
 CANDIDATE_NS = 100_000  # plus this for each of them, so that a mass deletion is not read again and again,
 REVIEW_MAX_NS = 600_000_000_000  # but no more than this
@@ -92,7 +93,7 @@ class Sweep(BackgroundTask):
 
     def _step(self, *, prefetched: bool = False) -> None:
         self._waiting = False
-        now = self._timekeeper.expired_by(MARGIN_MS)
+        now = self._timekeeper.expired_by(MARGIN_MS + stretch_ns(len(self.cluster.view.peers)) // 1_000_000)
         if now is None or (self.cluster.store.is_slow and not prefetched and self._prefetch(now)):
             return
         self._triage.rest_ms = self.runner.rest_ms

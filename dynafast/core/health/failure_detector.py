@@ -23,6 +23,7 @@ from typing import Any
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.heartbeats import look_period_ns, ping_period_ns
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.health.alarms import Alarms, told_sentences
 from dynafast.core.health.disk_space import space_from_wire, space_to_wire
@@ -33,13 +34,6 @@ from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import DynafastError, NotReachedError
 from dynafast.protocol import Op, is_uint
-
-# How often to look at each peer, and how often to send it a heartbeat. With many peers the period is the second number
-# times the number of peers.
-LOOK_NS = 100_000_000
-LOOK_EACH_NS = 1_000_000
-PING_NS = 250_000_000
-PING_EACH_NS = 10_000_000
 
 PATIENCE_MIN_NS = 600_000_000
 PATIENCE_MAX_NS = 3_000_000_000
@@ -141,8 +135,8 @@ class FailureDetector(BackgroundTask):
             self._hang_up(now_ns)
         if not self._queue or self._queue[0].look_ns > now_ns:
             return
-        look_ns = max(LOOK_NS, LOOK_EACH_NS * len(self._queue))
-        ping_ns = max(PING_NS, PING_EACH_NS * len(self._queue))
+        look_ns = look_period_ns(len(self._queue))
+        ping_ns = ping_period_ns(len(self._queue))
         outliers = self.runner.component(HealthMonitor).outliers
         while self._queue and self._queue[0].look_ns <= now_ns:
             watch = self._queue.popleft()

@@ -35,6 +35,7 @@ from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.heartbeats import stretch_ns
 from dynafast.core.cluster.seats import SeatMap
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
@@ -58,7 +59,7 @@ PERMIT_MS = 2_000  # a member that has not responded by then gives no permit
 PING_MS = 1_500
 PASS_ON_MS = 3_000  # for the node concerned, which asks for permits and syncs
 PERMIT_NS = 10_000_000_000  # after this a permit lapses
-HEARD_NS = 3_000_000_000  # a peer that has responded within this time counts as alive
+HEARD_NS = 3_000_000_000  # a peer that has responded within this time counts as alive, in a small cluster
 LISTED_MAX = 100  # partitions that a refusal lists
 
 assert PERMIT_NS > PERMIT_MS * 1_000_000, "The first permit must last until the last one has come."
@@ -415,8 +416,14 @@ class MemberChanges(BackgroundTask):
         """
         cluster = self.cluster
         peers = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
-        heard = [peer for peer in peers if peer.link is not None and self.runner.now_ns - peer.heard_ns < HEARD_NS]
+        heard = [
+            peer for peer in peers if peer.link is not None and self.runner.now_ns - peer.heard_ns < self._heard_ns()
+        ]
         return 2 * (len(heard) + 1) > len(peers) + 1
+
+    def _heard_ns(self) -> int:
+        """Return for how long after its last response a peer counts as alive."""
+        return HEARD_NS + stretch_ns(len(self.cluster.view.peers))
 
     def _check_hosts(self, entry: Entry, kind: str) -> None:
         """Raise RefusedError if too few hosts would be left after a change of this *kind*: ``leave`` or ``remove``."""
@@ -517,7 +524,9 @@ class MemberChanges(BackgroundTask):
             return
         if kind != "leave":
             peer = cluster.peers[subject]
-            is_alive = peer.link is not None and self.runner.now_ns - self.runner.progress.alive_ns(peer) < HEARD_NS
+            is_alive = (
+                peer.link is not None and self.runner.now_ns - self.runner.progress.alive_ns(peer) < self._heard_ns()
+            )
             if subject == cluster.own.id or (asker != cluster.own.id and is_alive):
                 raise RefusedError(
                     f"{entry.name} responds to {cluster.own.name}: use dynafast leave",
