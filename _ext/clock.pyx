@@ -21,6 +21,8 @@ cdef enum:
 
 MAX_OFFSET_MS = MAX_OFFSET
 
+assert <int>LEASE_MS < <int>MAX_OFFSET, "The saved time of a restarted node must not seem to be from the far future."
+
 __all__ = ["MAX_OFFSET_MS", "Clock", "from_ms", "to_ms", "to_seconds"]
 
 

@@ -25,6 +25,7 @@ SEATS_MAX_COUNT = 9  # of a partition in all regions together, and so the larges
 COLLECTION_MAX = 128 * 1024  # a hash, set, sorted set or list, as it is encoded
 MEMBERS_MAX_COUNT = 1024  # of a collection
 HOME_CLAIM_MAX_MS = 2_000  # a new home waits so long for the other members to let go
+SUSPICION_MAX_MS = 3_000  # a node suspects a peer that has owed it a response for so long, if not sooner
 TIMEOUT_DEFAULT_MS = 5_000  # of a request without the option ``timeout``
 TIMEOUT_MAX_MS = 60_000
 TTL_MAX_MS = 100 * 365 * 24 * 3600 * 1000  # how long a value may last that ends at all
@@ -43,3 +44,8 @@ NEWEST_FORMAT = RANK_ONCE_FORMAT
 
 assert STAMP_AGE_MAX_MS <= APPLY_AGE_MAX_MS, "An applied record must stay until all new writes rank above it."
 assert 2 * HOME_CLAIM_MAX_MS < TIMEOUT_DEFAULT_MS, "An update waits for a new home for only half of its timeout."
+assert APPLY_AGE_MAX_MS <= TIMEOUT_MAX_MS, "A tombstone must stay until a delayed APPLY is refused as too old."
+assert KEY_MAX + VALUE_MAX < FRAME_MAX, "A put of the largest value must fit into one frame."
+assert PART_SIZE < FRAME_MAX, "A part must fit into one frame with its header."
+assert VALUE_MAX <= RECORD_MAX < MESSAGE_MAX, "Replicas must be able to send each other any record that they accept."
+assert REPLICAS_MAX_COUNT <= SEATS_MAX_COUNT, "Each replica must have a seat."

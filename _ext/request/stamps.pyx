@@ -14,7 +14,7 @@ from dynafast.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.clock cimport Clock, ms_to_time
+from dynafast._ext.clock cimport MAX_OFFSET, Clock, ms_to_time
 from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Record, Version, floor_of, rank_of, top_of
 from dynafast._ext.data.retried cimport LEAD_MAX_MS, is_lead
 from dynafast._ext.probes cimport reached
@@ -31,6 +31,7 @@ cdef enum:
 cdef uint64_t _AGE_MAX = ms_to_time(STAMP_AGE_MAX_MS)
 
 assert LEAD_MAX_MS == STAMP_LEAD_MAX_MS, "The C constant must agree with limits.py."
+assert STAMP_LEAD_MAX_MS < MAX_OFFSET, "The lead of a distant client must not seem to be from the far future."
 assert STAMP_AGE_MAX_MS <= RETRY_EXPIRING_MS, "An expired value must stay until all new writes rank above it."
 assert STAMP_AGE_MAX_MS <= RETRY_MS, "A tombstone must stay until all new writes rank above it."
 

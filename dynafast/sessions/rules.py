@@ -34,7 +34,7 @@ from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
 from dynafast.client.calls.misses import Miss
 from dynafast.errors import DynafastError, UnavailableError
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.limits import SUSPICION_MAX_MS, TIMEOUT_MAX_MS
 from dynafast.sessions.ids import (
     ID_SIZE,
     STAND_IN_SECRET_SIZE,
@@ -55,6 +55,7 @@ SUCCESSORS_MAX_COUNT = 32  # that one logout ends
 LOGOUT = Marker(logout=True, replaced_ms=0)
 NOT_SAVED = "the session was not saved: another request has ended it, or changed its id"
 
+assert ARRIVAL_MS > SUSPICION_MAX_MS, "A session must count as on its way until the nodes would be in doubt of it."
 assert MARKER_MARGIN_MS > REPLACED_MS + TIMEOUT_MAX_MS + MAX_OFFSET_MS, (
     "A marker must outlive a late request's save, even if that is delayed and its clock is ahead."
 )

@@ -8,15 +8,17 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from dynafast._ext.clock import MAX_OFFSET_MS
 from dynafast._ext.keys import item_start, split_item
 from dynafast.client.calls.items import Items
 from dynafast.errors import RefusedError
+from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import ITEM_PREFIX
 
 MARK = b"#counter/"  # sorts before letters and digits, so the last item of a key tells whether it has others
 BASE, ZERO = b"base", b"zero"  # these sort after the lanes, whose names begin with a digit
 NEVER = 10**15 - 1  # later than any time
-GRACE_MS = 90_000  # a window's items outlast its last read by this much, which exceeds the timeout of any call
+GRACE_MS = 90_000  # a window's items outlast its last read by this much
 NAME_MAX = 100
 _ENCODER = json.JSONEncoder(separators=(",", ":"), sort_keys=True)
 _WINDOW = re.compile(rb"#counter/(0|[1-9]\d{0,14})/(0|[1-9]\d{0,14})/")
@@ -44,6 +46,11 @@ class Tuning(NamedTuple):
     page_count: int = 1000
     folded_count: int = 250
     deleted_count: int = 48
+
+
+assert GRACE_MS > TIMEOUT_MAX_MS, "A window's items must outlast a read that began while the window counted."
+assert Tuning().margin_ms > MAX_OFFSET_MS, "A seal by a clock that is ahead must not look like a reset of the time."
+assert Tuning().delay_ms > TIMEOUT_MAX_MS, "A lane must not be deleted while a delayed put can still bring it back."
 
 
 class Fold(NamedTuple):

@@ -33,10 +33,11 @@ from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import DynafastError, NotReachedError
+from dynafast.limits import SUSPICION_MAX_MS
 from dynafast.protocol import Op, is_uint
 
 PATIENCE_MIN_NS = 600_000_000
-PATIENCE_MAX_NS = 3_000_000_000
+PATIENCE_MAX_NS = SUSPICION_MAX_MS * 1_000_000
 STALL_NS = 1_000_000_000  # a peer whose sync takes longer is suspected
 HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and opened again
 HELLO_NS = 3_000_000_000  # so is a connection on which the hello gets no response for this long

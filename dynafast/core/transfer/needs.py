@@ -3,9 +3,12 @@
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership import gossip
 from dynafast.core.transfer.scheduler import Transfer
 
 VACANT_NS = 15_000_000_000  # a seat that no entry names for this long counts as lost: gossip would have named an owner
+
+assert VACANT_NS > gossip.PERIOD_NS + gossip.RESPONSE_MS * 1_000_000, "Gossip must have time to name a seat's owner."
 
 
 class Needs:
