@@ -21,8 +21,9 @@ IS_COLLECTION, APPENDS, KEEPS_VALUE = 1, 2, 4  # the flags of a state in APPLY; 
 NO_NODE = 0xFFFF  # in the table of RING: no node serves this place
 LABEL_MAX = 64  # characters of the name of a node, a zone or a host
 ADDRESS_MAX = 300
+LABEL_PATTERN = rf"[A-Za-z0-9._-]{{1,{LABEL_MAX}}}"
 
-_LABEL = re.compile(rf"[A-Za-z0-9._-]{{1,{LABEL_MAX}}}")
+_LABEL = re.compile(LABEL_PATTERN)
 
 
 def is_label(text: object) -> TypeGuard[str]:
@@ -84,6 +85,7 @@ class Op(IntEnum):
 
     A connection checks every request against its row before any handler sees it (``_ext/wire/connection_rights.pxi``).
     What a row leaves out is refused: by default nobody may send it, it needs an admin, and no prefix token will do.
+    `dynafast.messages` has the types of the fields and of the response.
 
     Attributes:
         fields: the names of the fields after the id, which give their number and the position of the key.

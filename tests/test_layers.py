@@ -20,6 +20,7 @@ PURE = [
     "errors",
     "hosts",
     "limits",
+    "messages",
     "protocol",
     "releases",
     "standby",
@@ -90,7 +91,7 @@ NATIVE_SIM = ["sim/timeline", "sim/wires"]
 ALLOWED = frozenset(
     """
     abc array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib heapq
-    ipaddress itertools math re struct typing xxhash
+    ipaddress itertools math msgspec re struct typing xxhash
     """.split()  # noqa: SIM905
 )
 ALLOWED_C = frozenset(

@@ -48,6 +48,8 @@ def name_of(piece: Any) -> str:
         inner = [one for one in piece.args if hasattr(one, "gi_code") or isinstance(one, partial)]
         piece = inner[0] if inner else piece.func
     while hasattr(piece, "gi_code") and hasattr(inner := piece.gi_yieldfrom, "gi_code"):
+        if inner.__name__ == "__iter__":  # that of an `Ask`
+            break
         piece = inner
     piece = getattr(getattr(piece, "__self__", None), "_step", piece)  # of a chore
     return str(piece.__qualname__).partition(".<locals>")[0]
@@ -64,10 +66,10 @@ def install(timer: Timer) -> None:
             ticks[:] = [partial(timer.run, tick.__qualname__, tick) for tick in ticks]
 
     def timed_call(
-        runner: BackgroundRunner, peer: Any, op: Op, fields: Any, ms: int, done: Function | None = None, **options: bool
+        runner: BackgroundRunner, peer: Any, request: Any, ms: int, done: Function | None = None, **options: bool
     ) -> None:
-        timed = [] if done is None else [partial(timer.run, f"response to {op.name}", done)]
-        call(runner, peer, op, fields, ms, *timed, **options)
+        timed = [] if done is None else [partial(timer.run, f"response to {request.op.name}", done)]
+        call(runner, peer, request, ms, *timed, **options)
 
     replacements: list[tuple[type, str, Function]] = [
         (Admission, "_charge", lambda *given: timer.run(name_of(given[2]), charge, *given)),

@@ -407,7 +407,7 @@ class Node:
         """A connection has ended."""
         self._links.dropped(connection)
 
-    def handle_request(self, connection: Connection, op: int, id: int, fields: list[Any]) -> None:
+    def handle_request(self, connection: Connection, op: int, id: int, fields: list[object]) -> None:
         """Pass an infrequent request to its component. Raises RequestError, which becomes an error response."""
         self.coordinator.commit()  # components may only read what the store has accepted
         try:

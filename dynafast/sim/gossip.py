@@ -6,8 +6,9 @@ do not run. ``python -m bench gossip`` prints the results.
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import cast
 
+from dynafast import messages
 from dynafast._ext.codec import dumps, loads
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.entries import Entry, Membership
@@ -82,11 +83,11 @@ class _Speaker:
     ask_all = BackgroundRunner.ask_all
 
     def call(
-        self, peer: "_Speaker", op: Op, fields: list[Any], _timeout_ms: int, done: Function = nothing, **_options: bool
+        self, peer: "_Speaker", request: messages.Gossip, _timeout_ms: int, done: Function = nothing, **_options: bool
     ) -> None:
-        message = dumps([int(op), 1, *fields])
+        message = dumps([int(request.op), 1, request.message])
         self.sent += len(message) + FRAME_SIZE
-        self.rounds += "digests" in fields[0]
+        self.rounds += "digests" in request.message
 
         def arrive() -> None:
             answer = dumps([int(Op.OK), 1, peer.gossip.receive(loads(message)[2])])

@@ -131,9 +131,9 @@ def count_calls(cluster: Cluster) -> Counter[Op]:
 
 
 def _counting(call: Any, counted: Counter[Op]) -> Any:
-    def counting(peer: Any, op: Op, *rest: Any, **options: bool) -> None:
-        counted[op] += 1
-        call(peer, op, *rest, **options)
+    def counting(peer: Any, request: Any, *rest: Any, **options: bool) -> None:
+        counted[request.op] += 1
+        call(peer, request, *rest, **options)
 
     return counting
 

@@ -9,12 +9,12 @@ from unittest.mock import patch
 
 import pytest
 
+from dynafast import messages
 from dynafast.core.background.admission import GUARANTEED, PAUSE_MAX_NS, SLICE_NS, SPLIT, TICK_NS, Admission, p99
 from dynafast.core.background.chore import Chore
 from dynafast.core.background.controller import SHARE_MIN, TRICKLE
 from dynafast.core.background.load_meter import LoadMeter
 from dynafast.errors import StoreError
-from dynafast.protocol import Op
 from tests.core.harness import Cluster
 
 pytestmark = pytest.mark.slow  # most of these simulate minutes of load
@@ -295,15 +295,20 @@ def test_work_that_peers_send_spends_no_guarantee(awaited, sent_ms, share):
 
 
 @pytest.mark.parametrize(
-    ("op", "fields"),
-    [(Op.MERGE, [0, 0, []]), (Op.HINT, [0, []]), (Op.PREFETCH, [[]]), (Op.LOAD, ["read", [None, 1, 1, 1], 0, []])],
+    "request_",
+    [
+        messages.Merge(0, 0, []),
+        messages.Hint(0, []),
+        messages.Prefetch([]),
+        messages.Load("read", messages.Writer(None, 1, 1, 1), 0, []),
+    ],
 )
-def test_no_lane_pays_for_a_request_that_a_peer_paces(op, fields):
+def test_no_lane_pays_for_a_request_that_a_peer_paces(request_):
     cluster, errors = Cluster(2), []
     sender, receiver = (member.node for member in cluster.members)
     admission, peer = receiver.runner.admission, sender.cluster.peers[receiver.cluster.own.id]
     with patch.object(admission, "absorb", wraps=admission.absorb) as absorb:
-        sender.runner.call(peer, op, fields, 1000, lambda _result, error: errors.append(error))
+        sender.runner.call(peer, request_, 1000, lambda _result, error: errors.append(error))
         cluster.run_until(lambda: bool(errors))
     assert (errors, absorb.call_count) == ([None], 1)
 

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from dynafast import messages
 from dynafast.core.health.alarms import FULL, REMEMBER_NS, TOLD_MAX, TOLD_SIZE, Alarms, told_sentences
 from dynafast.core.health.refusals import DISK_BEHIND, TOO_MUCH_WORK
 from dynafast.core.requests import scan
@@ -91,12 +92,14 @@ def test_members_that_have_gone_are_in_no_status() -> None:
         (["a", "b"], ["a", "b"]),
         (None, []),
         ("text", []),
-        (["x" * (TOLD_SIZE + 1), 5, "a"], ["a"]),
+        ([5], []),
+        (["x" * (TOLD_SIZE + 1), "a"], ["a"]),
         (["a"] * (TOLD_MAX + 1), ["a"] * TOLD_MAX),
     ],
 )
 def test_what_a_peer_tells_is_bounded(told: object, kept: list[str]) -> None:
-    assert told_sentences(told) == kept
+    heartbeat = messages.Ping().decode_response({"warnings": told})
+    assert told_sentences(heartbeat.get("warnings", [])) == kept
 
 
 def test_a_node_with_a_full_disk_refuses_to_lead_changes_of_atomic_keys(monkeypatch: pytest.MonkeyPatch) -> None:

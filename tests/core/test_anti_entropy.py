@@ -4,8 +4,8 @@ import random
 
 import pytest
 
+from dynafast import messages
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair import pieces, responses
 from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected
@@ -80,12 +80,12 @@ def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(
     third.merge(keys[700], record(2))
     listed: list[int] = []
 
-    def counted(answer: object) -> tuple[dict[bytes, int], bool]:
-        found = responses.keys_of(answer)
-        listed.append(len(found[0]))
-        return found
+    def counted(request: messages.Keys, result: object) -> messages.KeysResponse:
+        response = messages.Request.decode_response(request, result)
+        listed.append(len(response[1]))
+        return response
 
-    monkeypatch.setattr(pieces, "keys_of", counted)
+    monkeypatch.setattr(messages.Keys, "decode_response", counted)
     monkeypatch.setattr(ClusterState, "knows", lambda *_: knows)
     cluster.run_until(lambda: first.trees.root(0) == second.trees.root(0) == third.trees.root(0), limit_ms=30_000)
     assert alike(cluster)

@@ -1,5 +1,6 @@
 """`ask_all` gathers the responses of several nodes, and calls back once."""
 
+from dynafast import messages
 from dynafast.core.background.conversation import AskAll, Conversations
 from dynafast.errors import NotReachedError
 from dynafast.protocol import Op
@@ -14,7 +15,7 @@ def asker(cluster):
 
 
 def ping(runner, peers, done, **options):
-    return runner.ask_all(Op.PING, {peer: [] for peer in peers}, 1000, done, **options)
+    return runner.ask_all(dict.fromkeys(peers, messages.Ping()), 1000, done, **options)
 
 
 def test_results_and_errors_are_gathered_with_the_own_response():
@@ -60,7 +61,7 @@ def test_a_conversation_continues_with_all_responses():
     runner, (_, *others) = asker(cluster)
 
     def conversation():
-        found.append((yield AskAll(Op.PING, {peer: [] for peer in others})))
+        found.append((yield from AskAll(dict.fromkeys(others, messages.Ping()))))
 
     Conversations(runner, 1).start(conversation(), lambda _error: None)
     cluster.run_until(lambda: found)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynafast import messages
 from dynafast._ext.clock import from_ms, to_ms
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.protocol import Op
@@ -68,7 +69,8 @@ def test_a_malformed_report_changes_nothing(clock: object) -> None:
     cluster = Cluster(3)
     node = cluster.members[0].node
     peer = node.cluster.linked_peers()[0]
-    node.runner.component(Timekeeper).hear(peer, {"time": 2**64 - 1, "clock": clock}, cluster.now_ns)
+    heartbeat = messages.Ping().decode_response({"time": 2**64 - 1, "clock": clock})
+    node.runner.component(Timekeeper).hear(peer, heartbeat, cluster.now_ns)
     run_ms(cluster, 300)
     assert days_ahead(cluster) == {0}
 

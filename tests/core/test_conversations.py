@@ -6,9 +6,9 @@ from typing import Any, cast
 
 import pytest
 
+from dynafast import messages
 from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Sleep
 from dynafast.errors import BadRequestError, DynafastError, NotReachedError
-from dynafast.protocol import Op
 
 
 class World:
@@ -31,8 +31,8 @@ class World:
         self.charged += 1
         piece()
 
-    def call(self, _peer: object, _op: Op, fields: list[Any], _timeout_ms: int, done: Any) -> None:
-        self.asked.append((fields, done))
+    def call(self, _peer: object, request: messages.Roots, _timeout_ms: int, done: Any) -> None:
+        self.asked.append((request.partitions, done))
 
     def answer(self, result: object = None, error: DynafastError | None = None) -> None:
         _, done = self.asked.pop(0)
@@ -40,7 +40,7 @@ class World:
 
 
 def ask(*fields: Any) -> Ask:
-    return Ask(cast("Any", None), Op.ROOTS, list(fields))
+    return Ask(cast("Any", None), messages.Roots(list(fields)))
 
 
 def test_questions_go_out_one_after_the_other_and_the_end_is_told_once() -> None:
@@ -48,7 +48,7 @@ def test_questions_go_out_one_after_the_other_and_the_end_is_told_once() -> None
 
     def conversation() -> Conversation:
         for number in range(3):
-            heard.append((yield ask(number)))
+            heard.append((yield from ask(number)))
 
     Conversations(world.node, 1).start(conversation(), ended.append)
     for number in range(3):
@@ -64,9 +64,9 @@ def test_an_error_is_thrown_into_the_conversation_which_may_go_on() -> None:
 
     def conversation() -> Conversation:
         try:
-            yield ask(1)
+            yield from ask(1)
         except NotReachedError:
-            yield ask(2)
+            yield from ask(2)
 
     Conversations(world.node, 1).start(conversation(), ended.append)
     world.answer(error=NotReachedError("away"))
@@ -82,7 +82,7 @@ def test_without_credit_only_urgent_requests_are_sent_and_every_response_is_char
     world.has_credit = False
 
     def conversation() -> Conversation:
-        yield ask(1)
+        yield from ask(1)
 
     Conversations(world.node, 1, urgent=urgent).start(conversation(), ended.append)
     assert (len(world.asked), len(world.pieces)) == (urgent, not urgent)
@@ -121,7 +121,7 @@ def test_full_counts_those_under_way() -> None:
     conversations = Conversations(world.node, 2)
 
     def conversation() -> Conversation:
-        yield ask()
+        yield from ask()
 
     assert not conversations.full
     conversations.start(conversation(), lambda _error: None)

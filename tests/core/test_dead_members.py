@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from dynafast import messages
 from dynafast.core.health.hint_reports import NEVER_NS, HintReports
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.requests.home_handover import Tenure
@@ -79,7 +80,7 @@ def test_which_heartbeats_rule_out_hints():
         reports = HintReports(node.cluster, node.runner)
         for peer, response in responses:
             cluster.step()
-            reports.hear(peer, response, cluster.now_ns)
+            reports.hear(peer, messages.Ping().decode_response(response), cluster.now_ns)
         return reports.clear_ns() != NEVER_NS
 
     none, ours = {"settled": True}, {"hinted": [node.cluster.own.id]}

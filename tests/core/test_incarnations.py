@@ -7,11 +7,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynafast.core.cluster.entries import EARLIER_MAX, Entry, Membership, started_again
+from dynafast.core.cluster.entries import Entry, Membership, started_again
 from dynafast.core.cluster.identity import load_entries
 from dynafast.core.membership import incarnations
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.errors import PeerProtocolError
+from dynafast.messages import EARLIER_MAX
 from dynafast.protocol import Op, Status
 from tests.core.harness import MS, Cluster, Member, Pipe
 
@@ -79,7 +80,7 @@ def test_entry_written_before_there_were_incarnations_is_read_and_followed() -> 
     ],
 )
 def test_malformed_start_is_refused(fields: dict[str, Any]) -> None:
-    with pytest.raises(PeerProtocolError, match="start of a node"):
+    with pytest.raises(PeerProtocolError, match="malformed"):
         Entry.from_wire({**FIRST.to_wire(), **fields})
 
 

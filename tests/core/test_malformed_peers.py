@@ -8,18 +8,12 @@ from dynafast._ext.codec import FrameReader, frame, loads
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
 from dynafast.protocol import ATOMIC_PREFIX, Op
-from tests.core.harness import Cluster, Pipe
+from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
 from tests.core.stories import okey, partition_of
+from tests.core.wire_examples import as_peer
 
 KEY = ATOMIC_PREFIX + b"key"
-
-
-def as_peer(cluster):
-    node, caller = cluster.members[:2]
-    pipe = Pipe(node)
-    assert pipe.hello(**caller.node._links.hello_to(node.node.cluster.own.id))[0] == Op.HELLO
-    return pipe
 
 
 @pytest.mark.parametrize("versions", [[], [(7, 1, 1, bytes(16), b"of another actor")]])

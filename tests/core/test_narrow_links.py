@@ -4,7 +4,7 @@ from collections import defaultdict
 
 import pytest
 
-from dynafast.protocol import Op
+from dynafast import messages
 from dynafast.shell.sleeping import TICK_NS
 from tests.core.harness import MS, STEP_NS, Cluster
 from tests.core.stories import Answers, alike, held, hints, keys_at_home, okey, put, record, run_ms
@@ -148,7 +148,7 @@ def test_a_request_that_a_live_peer_ignores_still_times_out():
     far.syncing = False
     far.node.cluster.replica.merge(okey(b"unsynced"), record(10))
     answers, start_ns = Answers(), cluster.now_ns
-    near.node.runner.call(peer_of(near, far), Op.ROOTS, [[0]], 2000, answers)
+    near.node.runner.call(peer_of(near, far), messages.Roots([0]), 2000, answers)
     cluster.run_until(lambda: answers.done, limit_ms=3000)
     assert "did not respond in time" in str(answers.error)
     assert cluster.now_ns - start_ns >= 2000 * MS

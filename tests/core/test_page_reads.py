@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from dynafast import messages
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
@@ -83,7 +84,7 @@ def test_a_token_learns_no_other_key_from_any_node():
             responses = []
             connection = SimpleNamespace(role="client", prefix=b"key-7", unsent=0)
             connection.reply = lambda _id, response, into=responses: into.append(response)
-            host.node.runner.component(PageReads)._on_page(Op.PAGE, connection, 1, [b"", cursor, None, True, None])
+            host.node.runner.component(PageReads)._on_page(connection, 1, messages.Page(b"", cursor, None, True, None))
             stage.until(lambda responses=responses: responses, "the page comes")
             found += StatePage(responses[0]["page"]).keys()
             if (cursor := responses[0]["cursor"]) is None:

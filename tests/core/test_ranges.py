@@ -161,9 +161,9 @@ def test_a_corrupt_record_is_no_answer_and_too_few_replicas_are_an_error() -> No
 @pytest.mark.parametrize(
     ("key", "options", "error", "words"),
     [
-        ("text", None, "bad-request", "key must be a byte string"),
+        ("text", None, "bad-request", "Expected `bytes`, got `str` - at `key`"),
         (bytes(2100), None, "too-large", "at most 4088"),
-        (b"k", [], "bad-request", "map or null"),
+        (b"k", [], "bad-request", "Expected `map | null`, got `array` - at `options`"),
         (b"k", {"start": b"b", "stop": b"a"}, "bad-request", "start must not be above stop"),
         (b"k", {"start": "a"}, "bad-request", "start must be a byte string"),
         (b"k", {"prefix": bytes(5000)}, "too-large", "prefix must have at most"),

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from dynafast import messages
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.conversation import Rest, Sleep
@@ -60,16 +61,16 @@ def begin() -> tuple[ClusterState, Any]:
     node.runner.build_count = 1
     peer = node.cluster.linked_peers()[0]
     steps = stream(node.runner.component(TransferReceiver), peer, 0, b"", Passed(), lambda _cursor: None)
-    assert next(steps).op is Op.STREAM
+    assert next(steps).request.op is Op.STREAM
     return node.cluster, steps
 
 
 def test_gc_epoch_is_checked_before_each_slice_and_the_rest_is_asked_for_again() -> None:
     state, steps = begin()
     old = state.replica.epoch
-    assert steps.send([old, PAGE, KEYS[1], True, []]) == next(steps) == Rest()
+    assert steps.send(messages.Streamed(old, PAGE, KEYS[1], True, [])) == next(steps) == Rest()
     state.replica.raise_epoch(old + 1)
-    assert next(steps).fields == [0, KEYS[0], old + 1]
+    assert next(steps).request == messages.Stream(0, KEYS[0], old + 1)
     assert [state.replica.read(key) is not None for key in KEYS] == [True, False]
 
 
@@ -77,16 +78,16 @@ def test_donor_that_stays_in_an_earlier_gc_epoch_is_given_up() -> None:
     state, steps = begin()
     state.replica.raise_epoch(state.replica.epoch + 1)
     for _ in range(TRIES_MAX - 1):
-        steps.send([0, PAGE, KEYS[1], True, []])
+        steps.send(messages.Streamed(0, PAGE, KEYS[1], True, []))
         next(steps)
-    steps.send([0, PAGE, KEYS[1], True, []])
+    steps.send(messages.Streamed(0, PAGE, KEYS[1], True, []))
     with pytest.raises(RefusedError, match="earlier GC epoch"):
         next(steps)
 
 
 def test_mode_is_checked_before_each_slice() -> None:
     state, steps = begin()
-    steps.send([state.replica.epoch, PAGE, KEYS[1], True, []])
+    steps.send(messages.Streamed(state.replica.epoch, PAGE, KEYS[1], True, []))
     next(steps)
     state.replica.take_modes({0: MODE_NONE}, bytes(state.facts.partitions))
     with pytest.raises(RefusedError, match="no longer needs"):
@@ -97,7 +98,7 @@ def test_mode_is_checked_before_each_slice() -> None:
 def test_stream_slows_down_while_compaction_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     state, steps = begin()
     monkeypatch.setattr(type(state.store), "throttled", True)
-    assert isinstance(steps.send([state.replica.epoch, PAGE, KEYS[1], True, []]), Sleep)
+    assert isinstance(steps.send(messages.Streamed(state.replica.epoch, PAGE, KEYS[1], True, [])), Sleep)
 
 
 @pytest.mark.parametrize(
@@ -105,7 +106,7 @@ def test_stream_slows_down_while_compaction_is_behind(monkeypatch: pytest.Monkey
 )
 def test_malformed_answer_ends_the_stream(answer: object) -> None:
     with pytest.raises(PeerProtocolError):
-        begin()[1].send(answer)
+        begin()[1].send(messages.Stream(0, b"", 0).decode_response(answer))
 
 
 def test_progress_estimates_what_is_left_from_what_has_arrived() -> None:

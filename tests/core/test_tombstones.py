@@ -6,6 +6,7 @@ from collections.abc import Callable
 import pytest
 from xxhash import xxh3_64_intdigest
 
+from dynafast import messages
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE
@@ -295,8 +296,7 @@ def test_nothing_goes_while_views_differ() -> None:
     cluster.enter(first)
     first.node.runner.call(
         first.node.cluster.peers[second.node.cluster.own.id],
-        Op.ROUND,
-        [request],
+        messages.Round(request),
         3000,
         lambda _, error: answers.append(error),
     )

@@ -13,6 +13,7 @@ import pytest
 import trio
 import trio.testing
 
+from dynafast import messages
 from dynafast._ext.storage import readers
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.connections.closures import Closures, Limit
@@ -370,7 +371,7 @@ async def test_the_notice_of_a_stopping_peer_is_read_although_a_request_to_it_fa
         far.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # closing resets it
         far.close()
         errors = []
-        member.node.runner.call(peer, Op.PING, [], 60_000, lambda _result, error: errors.append(error))
+        member.node.runner.call(peer, messages.Ping(), 60_000, lambda _result, error: errors.append(error))
         server.sockets.pump()
         await until(lambda: errors)
         assert errors[0].code == "stopping"

@@ -11,16 +11,14 @@ that its CHECK has reported as finished.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.responses import ROOTS_MAX, roots_of
-from dynafast.errors import OverloadedError, PeerProtocolError
-from dynafast.protocol import Op, is_uint
+from dynafast.errors import OverloadedError
+from dynafast.messages import ROOTS_MAX, Root
 
 TIME_NS = 8_000_000_000  # how long a check may take, of the 10 s that its response may take
 ABSENT_NS = 2_000_000_000  # how long a check waits for nodes that do not respond, when everything else is clean
@@ -84,32 +82,31 @@ class Check:
         self._awaited = len(firsts) + 1
         for first in firsts:
             shares = {peer: by_target.get(peer.id, [])[first : first + ROOTS_MAX] for peer in others}
-            requests: dict[Peer, list[Any]] = {peer: [partitions] for peer, partitions in shares.items() if partitions}
+            requests = {peer: messages.Roots(partitions) for peer, partitions in shares.items() if partitions}
             heard = partial(self._take_roots, shares)
             # The timeouts are fixed, since an operator waits.
-            self.runner.ask_all(Op.ROOTS, requests, RESPONSE_MS, self._came, heard=heard, fixed=True)
-        requests = {peer: [None] for peer in others}
-        self.runner.ask_all(Op.STATUS, requests, RESPONSE_MS, self._came, heard=self._take_hints, fixed=True)
+            self.runner.ask_all(requests, RESPONSE_MS, self._came, heard=heard, fixed=True)
+        statuses = dict.fromkeys(others, messages.StatusRequest(None))
+        self.runner.ask_all(statuses, RESPONSE_MS, self._came, heard=self._take_hints, fixed=True)
 
-    def _take_roots(self, shares: dict[Peer, list[int]], peer: Peer, result: object, _error: object) -> None:
-        try:
-            self._saw(peer.id, shares[peer], roots_of(result, len(shares[peer])))
-        except PeerProtocolError:
+    def _take_roots(self, shares: dict[Peer, list[int]], peer: Peer, roots: list[Root] | None, _error: object) -> None:
+        if roots is None:
             self._failed.add(peer.name)
+        else:
+            self._saw(peer.id, shares[peer], roots)
 
-    def _take_hints(self, peer: Peer, status: object, _error: object) -> None:
-        match status:
-            case {"hints": [*rows]} if all(isinstance(row, dict) and is_uint(row.get("count")) for row in rows):
-                self._counted += sum(row["count"] for row in rows)
-            case _:
-                self._failed.add(peer.name)
+    def _take_hints(self, peer: Peer, status: messages.StatusReport | None, _error: object) -> None:
+        if status is None or "hints" not in status:
+            self._failed.add(peer.name)
+        else:
+            self._counted += sum(row["count"] for row in status["hints"])
 
     def _saw(self, node: bytes, partitions: list[int], responses: list[tuple[int | None, int]]) -> None:
         for partition, (root, seats) in zip(partitions, responses, strict=True):
             is_known = self.cluster.seats.serves(node, partition)
             self._seen.setdefault(partition, []).append((root, seats if is_known else 0))
 
-    def _came(self, _responses: Responses) -> None:
+    def _came(self, _responses: object) -> None:
         """Count a group of requests that has ended. After the last one, find out what is clean."""
         self._awaited -= 1
         if self._awaited:
@@ -137,7 +134,7 @@ class Checks(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.CHECK: self._check}
+        return messages.Check.served_by(self._check)
 
     def tick(self, now_ns: int) -> None:
         """Respond to the checks that are done or out of time, and let the others ask again."""
@@ -153,7 +150,7 @@ class Checks(BackgroundTask):
             going.append(check)
         self._checks = going
 
-    def _check(self, connection: Connection, id: int, _fields: list[Any]) -> None:
+    def _check(self, connection: Connection, id: int, _request: messages.Check) -> None:
         if len(self._checks) >= CHECKS_MAX:
             raise OverloadedError("too many checks are in progress", {"retry_after_ms": 1000})
         until_ns = self.runner.now_ns + TIME_NS

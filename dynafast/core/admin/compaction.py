@@ -1,13 +1,10 @@
 """Reports the store's metrics in STATUS, and handles COMPACT."""
 
-from typing import Any
-
+from dynafast import messages
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.atomic_expiry import AtomicExpiry
-from dynafast.errors import BadRequestError
-from dynafast.protocol import Op
 
 SWEEP_NS = 600_000_000_000  # a compaction waits this long at most until the values that have expired are deleted
 NOT_SWEPT = "expired values are not being deleted: see the warnings of dynafast status"
@@ -35,7 +32,7 @@ class Compaction(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.COMPACT: self._compact}
+        return messages.Compact.served_by(self._compact)
 
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
@@ -46,11 +43,8 @@ class Compaction(BackgroundTask):
         caches |= {f"digest_{name}": value for name, value in digests.items()}
         return {"storage": caches | self.cluster.store.stats()}
 
-    def _compact(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """COMPACT [start] -> the progress of the last requested compaction. With true, one begins."""
-        if not isinstance(fields[0], bool):
-            raise BadRequestError("COMPACT takes a boolean: whether to start a compaction")
-        if fields[0]:
+    def _compact(self, connection: Connection, id: int, request: messages.Compact) -> None:
+        if request.start:
             self._asked = self.cluster.clock.now(), self.runner.now_ns + SWEEP_NS
             if self.cluster.store.full:  # this releases the reserve, so that clients can delete at once
                 self.cluster.store.compact()

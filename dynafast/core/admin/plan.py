@@ -11,8 +11,9 @@ from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from dynafast import messages
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.identity import ClusterFacts
@@ -21,8 +22,7 @@ from dynafast.core.cluster.regions import place_regions, zone_problem
 from dynafast.core.cluster.tolerance import Tolerance, tolerance_of
 from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import BadRequestError, RefusedError
-from dynafast.limits import WEIGHT_MAX
-from dynafast.protocol import Op, Status, is_label, is_uint
+from dynafast.protocol import Status
 from dynafast.storage.interface import Space
 from dynafast.wording import count_text, size_text
 
@@ -37,52 +37,44 @@ class Planner(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.PLAN: self._receive}
+        return messages.Plan.served_by(self._receive)
 
-    def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _receive(self, connection: Connection, id: int, request: messages.Plan) -> None:
         cluster = self.cluster
         entries = cluster.members()
         members = [
             Member(id=entry.id, weight=entry.weight, zone=entry.zone, host=entry.host)
             for entry in [entry for entry in entries if entry.status is not Status.LEAVING] or entries
         ]
-        after = self._changed(members, fields[0])
-        assumed = _assumptions(fields[0], after)
+        after = self._changed(members, request.change)
+        assumed = _assumptions(request.change, after)
         survived = _survived(tolerance_of(members, cluster.facts), tolerance_of(after, cluster.facts), cluster.facts)
         holders = [set(cluster.seats.holders(partition)) for partition in range(cluster.facts.partitions)]
         compare = partial(_compare, members, after, holders, cluster.facts)
         self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, assumed, survived)))
 
-    def _changed(self, members: list[Member], change: object) -> list[Member]:
-        match change:
-            case {"change": "join", "weight": weight, **rest} if (
-                self._is_weight(weight) and rest.keys() <= {"zone"} and all(map(is_label, rest.values()))
-            ):
-                zone = str(rest.get("zone") or min(members, key=lambda member: member.id).zone)
-                if (problem := zone_problem(zone, self.cluster.facts.regions)) is not None:
-                    raise RefusedError(problem, {"setting": "zone"}, code="config-mismatch")
-                return [*members, Member(id=_NEW, weight=weight, zone=zone, host=_NEW_HOST)]
-            case {"change": "leave" | "remove", "name": name, **rest} if is_label(name) and not rest:
-                ids = self._ids(name)
-                after = [member for member in members if member.id not in ids]
-                if not after:
-                    raise RefusedError(f"{name} is the only member", {"name": name}, code="too-few-hosts")
-                return after
-            case {"change": "weight", "name": name, "weight": weight, **rest} if (
-                is_label(name) and self._is_weight(weight) and not rest
-            ):
-                ids = self._ids(name)
-                return [
-                    Member(id=it.id, weight=weight if it.id in ids else it.weight, zone=it.zone, host=it.host)
-                    for it in members
-                ]
+    def _changed(self, members: list[Member], change: messages.PlannedChange) -> list[Member]:
+        if change.change == "join" and change.weight and not change.name:
+            zone = change.zone or min(members, key=lambda member: member.id).zone
+            if (problem := zone_problem(zone, self.cluster.facts.regions)) is not None:
+                raise RefusedError(problem, {"setting": "zone"}, code="config-mismatch")
+            return [*members, Member(id=_NEW, weight=change.weight, zone=zone, host=_NEW_HOST)]
+        if change.change in ("leave", "remove") and change.name and not (change.weight or change.zone):
+            ids = self._ids(change.name)
+            after = [member for member in members if member.id not in ids]
+            if not after:
+                raise RefusedError(f"{change.name} is the only member", {"name": change.name}, code="too-few-hosts")
+            return after
+        if change.change == "weight" and change.name and change.weight and not change.zone:
+            ids = self._ids(change.name)
+            return [
+                Member(id=it.id, weight=change.weight if it.id in ids else it.weight, zone=it.zone, host=it.host)
+                for it in members
+            ]
         raise BadRequestError(
             "a plan must be {change: join, weight} with an optional zone, {change: leave | remove, name} or "
             "{change: weight, name, weight}"
         )
-
-    def _is_weight(self, weight: object) -> bool:
-        return is_uint(weight) and 1 <= weight <= WEIGHT_MAX
 
     def _ids(self, name: str) -> list[bytes]:
         """Return the ids of the nodes that the change itself would apply to."""
@@ -217,9 +209,9 @@ class _Moves:
     dropped: Counter[bytes] = field(default_factory=Counter)
 
 
-def _assumptions(change: dict[str, object], after: list[Member]) -> list[str]:
+def _assumptions(change: messages.PlannedChange, after: list[Member]) -> list[str]:
     """Return a warning if the plan of a join had to choose among several zones."""
-    if change["change"] != "join" or "zone" in change or len({member.zone for member in after}) == 1:
+    if change.change != "join" or change.zone or len({member.zone for member in after}) == 1:
         return []
     return [f"the plan assumes that the new node is in zone {after[-1].zone}: pass --zone to choose another"]
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from xxhash import xxh3_64_intdigest
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
@@ -22,10 +23,10 @@ from dynafast.core.health.alarms import FULL, Alarms
 from dynafast.core.health.disk_space import space_to_wire
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.membership.member_changes import MemberChanges
-from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
+from dynafast.errors import CorruptRecordError, TooLargeError
 from dynafast.hosts import shared_address_warnings
 from dynafast.limits import KEY_MAX
-from dynafast.protocol import HASH_NAME, NO_NODE, Op, partition_at
+from dynafast.protocol import HASH_NAME, NO_NODE, partition_at
 from dynafast.storage.interface import object_key
 
 NEARLY_FULL = "the disk is nearly full: this node accepts writes, but no further partitions"
@@ -42,20 +43,17 @@ class StatusReports(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.RING: self._ring, Op.STATUS: self._status}
+        return messages.Ring.served_by(self._ring) | messages.StatusRequest.served_by(self._status)
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it may be empty: an address has changed
         """See `Component`."""
         self._table = self._first = None
 
-    def _ring(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """RING [key or null] -> the place of the key and what this node has of it, or who serves each partition."""
-        key = fields[0]
+    def _ring(self, connection: Connection, id: int, request: messages.Ring) -> None:
+        key = request.key
         if key is None:
             connection.reply(id, {**(self._table or self._new_table()), **self._node_lists()})
             return
-        if not isinstance(key, bytes) or not key:
-            raise BadRequestError("the key must be a non-empty byte string or null")
         if len(key) > KEY_MAX:
             raise TooLargeError(f"the key must have at most {KEY_MAX} bytes, got {len(key)}")
         position = self.runner.requests.position(key)
@@ -130,11 +128,7 @@ class StatusReports(RequestHandler):
             for entry in members
         ]
 
-    def _status(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """STATUS [options or null] -> the cluster, its members, and the metrics of this node's components."""
-        options = fields[0]
-        if options not in (None, {}, {"config": False}, {"config": True}):
-            raise BadRequestError("the options of STATUS must be null, or a map with only config (a boolean)")
+    def _status(self, connection: Connection, id: int, request: messages.StatusRequest) -> None:
         facts, members = self.cluster.facts, self._members()
         response: dict[str, object] = {
             "cluster": {
@@ -155,7 +149,7 @@ class StatusReports(RequestHandler):
             "requests": self.runner.requests.shown_metrics(),
             **self.runner.metrics(),
         }
-        if options == {"config": True}:
+        if request.options is not None and request.options.config:
             response["config"] = self.runner.settings
         connection.reply(id, response)
 

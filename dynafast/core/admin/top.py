@@ -3,12 +3,12 @@
 from collections import defaultdict
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.clock import to_ms
 from dynafast._ext.request.activity import SlowRequest
 from dynafast._ext.wire.connection import Connection, Origin
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.requests.rights import visible_prefix
-from dynafast.protocol import Op
 
 ROWS_MAX = 100  # keys, and clients
 
@@ -18,11 +18,10 @@ class Top(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.TOP: self._top}
+        return messages.Top.served_by(self._top)
 
-    def _top(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """TOP [prefix] -> the recent requests for keys with that prefix."""
-        requests, prefix = self.runner.requests, visible_prefix(fields[0], connection.prefix)
+    def _top(self, connection: Connection, id: int, request: messages.Top) -> None:
+        requests, prefix = self.runner.requests, visible_prefix(request.prefix, connection.prefix)
         window_ms, keys, origins = requests.sampler.count(prefix, requests.now_ns)
         clients: defaultdict[tuple[str, ...], list[int]] = defaultdict(lambda: [0, 0])
         for origin, (count, writes, _) in origins.items():

@@ -6,6 +6,7 @@ This node's replica is enough for statistics, so no other node is asked. It is b
 from collections.abc import Generator
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.atomic import is_atomic_key, register_of
 from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.keys import item_key, item_start
@@ -17,7 +18,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.requests.rights import visible_prefix
 from dynafast.errors import BadRequestError, OverloadedError, UnavailableError
 from dynafast.limits import KEY_MAX
-from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
+from dynafast.protocol import ATOMIC_PREFIX
 
 REQUESTS_MAX = 4  # at once
 READ_COUNT = 64  # records in one slice of work
@@ -35,20 +36,16 @@ class Usage(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.USAGE: self._usage}
+        return messages.Usage.served_by(self._usage)
 
-    def _usage(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """USAGE [prefix, partition, cursor] -> {"rows": [...], "cursor": bytes or null}."""
-        prefix, (partition, cursor) = visible_prefix(fields[0], connection.prefix), fields[1:]
-        if not is_uint(partition) or partition >= self.cluster.facts.partitions:
-            raise BadRequestError(f"the partition must be in 0..{self.cluster.facts.partitions - 1}")
-        if cursor is not None and not (
-            isinstance(cursor, bytes) and len(cursor) > 8 and self.cluster.partition_of(cursor) == partition
-        ):
+    def _usage(self, connection: Connection, id: int, request: messages.Usage) -> None:
+        prefix = visible_prefix(request.prefix, connection.prefix)
+        self.cluster.check_partition(request.partition)
+        if request.cursor is not None and self.cluster.partition_of(request.cursor) != request.partition:
             raise BadRequestError("the cursor must be null, or come from a response for the same partition")
         if self._conversations.full:
             raise OverloadedError("too many USAGE requests are in flight", {"retry_after_ms": RETRY_AFTER_MS})
-        self._conversations.respond(connection, id, self._page(prefix, partition, cursor or b""))
+        self._conversations.respond(connection, id, self._page(prefix, request.partition, request.cursor or b""))
 
     def _page(self, prefix: bytes, partition: int, after: bytes) -> Generator[Step, Any, dict[str, object]]:
         rows: list[list[object]] = []

@@ -1,40 +1,47 @@
 """Conversations of components with peers: several requests in a row, each sent when `Admission` allows it.
 
-A conversation is a generator. It yields an `Ask`, and is resumed with the response; an error is thrown into it. So the
+A conversation is a generator. ``yield from Ask(...)`` returns the response of a peer, or raises the error. So the
 code shows the steps in the order in which they happen, although nothing blocks. The number of conversations at a time
 is limited, each request has a deadline, and the time of every step is charged to background work.
 """
 
 from collections import deque
 from collections.abc import Callable, Generator, Mapping
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, Self, cast
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
-from dynafast.core.background.responses import Respond
+from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.errors import DynafastError, InvariantViolation, RequestError
-from dynafast.protocol import Op
+from dynafast.messages import R, Request
 
 RESPONSE_MS = 5_000
 
 
-class Ask(NamedTuple):
-    """One request to a peer."""
+@dataclass(slots=True)
+class Ask(Generic[R]):
+    """One request to a peer. Use it with ``yield from``, which gives the response its type."""
 
     peer: Peer
-    op: Op
-    fields: list[Any]
+    request: Request[R]
+
+    def __iter__(self) -> Generator[Self, Any, R]:
+        return cast(R, (yield self))
 
 
-class AskAll(NamedTuple):
-    """Requests to several nodes at once, as for `BackgroundRunner.ask_all`. Continue with their `Responses`."""
+@dataclass(slots=True)
+class AskAll(Generic[R]):
+    """Requests to several nodes at once, as for `BackgroundRunner.ask_all`. Use it likewise."""
 
-    op: Op
-    requests: Mapping[Peer, list[Any]]
-    own: Callable[[Respond], None] | None = None
+    requests: Mapping[Peer, Request[R]]
+    own: Callable[[Respond[R]], None] | None = None
+
+    def __iter__(self) -> Generator[Self, Any, Responses[R]]:
+        return cast("Responses[R]", (yield self))
 
 
 class Rest(NamedTuple):
@@ -53,7 +60,7 @@ class Await(NamedTuple):
     begin: Callable[[Callable[[Any], None]], None]
 
 
-Step = Ask | AskAll | Rest | Sleep | Await
+Step = Ask[Any] | AskAll[Any] | Rest | Sleep | Await
 Conversation = Generator[Step, Any, None]
 Done = Callable[[DynafastError | None], None]
 
@@ -169,11 +176,11 @@ class Conversations:
             else:
                 self._runner.admission.run(partial(self._send, conversation, done, step), awaited=self._awaited)
 
-    def _send(self, conversation: Conversation, done: Done, ask: Ask | AskAll) -> None:
+    def _send(self, conversation: Conversation, done: Done, ask: Ask[Any] | AskAll[Any]) -> None:
         def resume(result: object, error: DynafastError | None = None) -> None:
             self._charge(partial(self._resume, conversation, done, result, error))
 
         if isinstance(ask, Ask):
-            self._runner.call(ask.peer, ask.op, ask.fields, self._response_ms, resume)
+            self._runner.call(ask.peer, ask.request, self._response_ms, resume)
         else:
-            self._runner.ask_all(ask.op, ask.requests, self._response_ms, resume, own=ask.own)
+            self._runner.ask_all(ask.requests, self._response_ms, resume, own=ask.own)

@@ -31,9 +31,9 @@ class Packed(NamedTuple):
         """The bytes of all records."""
         return sum(len(data) for _, data, _ in self.items)
 
-    def records(self) -> list[list[bytes]]:
+    def records(self) -> list[tuple[bytes, bytes]]:
         """Return the records as MERGE carries them."""
-        return [[key, data] for key, data, _ in self.items]
+        return [(key, data) for key, data, _ in self.items]
 
 
 def pack(replica: Replica, keys: Sequence[bytes], skips: Callable[[bytes, Record], bool] | None = None) -> Packed:

@@ -2,16 +2,17 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Generic, cast
 
 from dynafast._ext.request.view import Peer
 from dynafast.errors import DynafastError
+from dynafast.messages import R
 
-Respond = Callable[[Any, DynafastError | None], None]  # gets a result and None, or None and an error
+Respond = Callable[[R | None, DynafastError | None], None]  # gets a result and None, or None and an error
 
 
 @dataclass(slots=True)
-class Responses:
+class Responses(Generic[R]):
     """What several nodes have responded. It passes itself to *done* once no node is *awaited* any more.
 
     Attributes:
@@ -21,19 +22,19 @@ class Responses:
     """
 
     awaited: set[Peer]
-    done: Callable[["Responses"], None]
-    heard: Callable[[Peer, Any, DynafastError | None], None] | None = None
+    done: Callable[["Responses[R]"], None]
+    heard: Callable[[Peer, R | None, DynafastError | None], None] | None = None
     until_error: bool = False
-    results: dict[Peer, Any] = field(default_factory=dict)
+    results: dict[Peer, R] = field(default_factory=dict)
     errors: dict[Peer, DynafastError] = field(default_factory=dict)
 
-    def add(self, peer: Peer, result: Any, error: DynafastError | None) -> None:
+    def add(self, peer: Peer, result: R | None, error: DynafastError | None) -> None:
         """Take the response of one node, unless that is not awaited. To give up on a node, add an error for it."""
         if peer not in self.awaited:
             return
         self.awaited.remove(peer)
         if error is None:
-            self.results[peer] = result
+            self.results[peer] = cast(R, result)
         else:
             self.errors[peer] = error
             if self.until_error:

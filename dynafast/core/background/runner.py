@@ -8,7 +8,7 @@ may not touch sockets, clocks or files. A `BackgroundTask` works at the node's t
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import TypeVar, cast
 
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.request.prefetch import Prefetch
@@ -21,9 +21,10 @@ from dynafast.core.background.meter import Meter
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
+from dynafast.messages import R, Request, encode
 from dynafast.protocol import Op
 
-Handler = Callable[[Connection, int, list[Any]], None]
+Handler = Callable[[Connection, int, object], None]  # gets the id and the unchecked fields of a request
 Ops = Mapping[Op, Handler]
 
 # Requests that peers send for their background work. Those that can wait do so for admission. The others run at once,
@@ -105,7 +106,7 @@ class BackgroundRunner:
                 bulk = op in ADMITTED or op in ABSORBED
                 self._handlers[op] = partial(self._handle_bulk, op, handler) if bulk else handler
 
-    def _handle_bulk(self, op: Op, handler: Handler, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle_bulk(self, op: Op, handler: Handler, connection: Connection, id: int, fields: object) -> None:
         piece = partial(handler, connection, id, fields)
         if op in ABSORBED:
             self.admission.absorb(piece)
@@ -192,40 +193,51 @@ class BackgroundRunner:
         return period_ns // 2 + self.random64() % (period_ns // 2)
 
     def call(
-        self, peer: Peer, op: Op, fields: list[Any], timeout_ms: int, done: Respond = _ignore, *, fixed: bool = False
+        self, peer: Peer, request: Request[R], timeout_ms: int, done: Respond[R] = _ignore, *, fixed: bool = False
     ) -> None:
-        """Send a request to a peer. ``done(result, error)`` is called once; *error* is None unless it failed.
+        """Send a request to a peer. ``done(response, error)`` is called once. A malformed response is an error too.
 
         Unless *timeout_ms* is *fixed*, the time on a narrow link mostly does not count: see `LinkProgress.applies`.
         """
+
+        def heard(result: object, error: DynafastError | None) -> None:
+            response = None
+            if error is None:
+                try:
+                    response = request.decode_response(result)
+                except PeerProtocolError as malformed:
+                    error = malformed
+            done(response, error)
+
+        op = request.op
+        fields = list(encode(request))
         if not fixed and self.progress.applies(peer, op):
             deadline = Deadline(self.progress, peer, op, timeout_ms, self.now_ns)
-            self.requests.call(peer, op, fields, timeout_ms=CHECK_MS, done=done, extend=deadline.extension_ms)
+            self.requests.call(peer, op, fields, timeout_ms=CHECK_MS, done=heard, extend=deadline.extension_ms)
         else:
-            self.requests.call(peer, op, fields, timeout_ms=timeout_ms, done=done)
+            self.requests.call(peer, op, fields, timeout_ms=timeout_ms, done=heard)
 
     def ask_all(
         self,
-        op: Op,
-        requests: Mapping[Peer, list[Any]],
+        requests: Mapping[Peer, Request[R]],
         timeout_ms: int,
-        done: Callable[[Responses], None] = _ignore,
+        done: Callable[[Responses[R]], None] = _ignore,
         *,
-        own: Callable[[Respond], None] | None = None,
-        heard: Callable[[Peer, Any, DynafastError | None], None] | None = None,
+        own: Callable[[Respond[R]], None] | None = None,
+        heard: Callable[[Peer, R | None, DynafastError | None], None] | None = None,
         until_error: bool = False,
         fixed: bool = False,
-    ) -> Responses:
+    ) -> Responses[R]:
         """Send each peer its request, as `call` does. Call *done* once, when each has responded or failed.
 
         If this node is among the peers, ``own(respond)`` is called instead. For the other options, see `Responses`.
         """
         responses = Responses(set(requests), done, heard, until_error)
-        for peer, fields in requests.items():
+        for peer, request in requests.items():
             if peer.me and own is not None:
                 own(partial(responses.add, peer))
             elif peer in responses.awaited:
-                self.call(peer, op, fields, timeout_ms, partial(responses.add, peer), fixed=fixed)
+                self.call(peer, request, timeout_ms, partial(responses.add, peer), fixed=fixed)
         if not requests:
             done(responses)
         return responses
@@ -261,11 +273,11 @@ class Component:
         self.runner = runner
 
     def ops(self) -> Ops:
-        """Return the handler of each request that this component serves.
+        """Return the handler of each request that this component serves: see `Request.served_by`.
 
-        A request reaches its handler only after it was checked against its row in `Op`. The handler gets (connection,
-        id, fields), and responds through the connection, now or later. It may raise RequestError, PeerProtocolError or
-        StoreError, which becomes an error response.
+        A request reaches its handler only after it was checked against its row in `Op`, and against its type. The
+        handler gets (connection, id, request), and responds through the connection, now or later. It may raise
+        RequestError, PeerProtocolError or StoreError, which becomes an error response.
         """
         return {}
 

@@ -7,19 +7,18 @@ idempotent. This order cannot tell which of two starts of a node runs on an old 
 May not: read a clock, send anything, or decide anything about data.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple, Self, TypeGuard
+from typing import Self, TypeGuard
 
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
 from dynafast.errors import PeerProtocolError
-from dynafast.protocol import ADDRESS_MAX, GONE, Status, is_label, is_uint
+from dynafast.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, EntryFields, StartFields, decode
+from dynafast.protocol import GONE, Status
 
-NODE_ID_SIZE = 8
 INCARNATION_SIZE = 8
-EARLIER_MAX = 16  # starts that an entry remembers
 
 Digest = tuple[int, int]  # generation, version
 
@@ -29,12 +28,12 @@ def is_node_id(value: object) -> TypeGuard[bytes]:
     return isinstance(value, bytes) and len(value) == NODE_ID_SIZE
 
 
-class Earlier(NamedTuple):
-    """What a start remembers of an earlier one: its incarnation, and the digest of its last stored entry."""
-
-    generation: int
-    version: int
-    incarnation: bytes
+def _checked_incarnation(start: StartFields) -> bytes:
+    """Return the incarnation of a start. It is empty if that was written before nodes had incarnations."""
+    incarnation = start.get("incarnation", b"")
+    if len(incarnation) not in (0, INCARNATION_SIZE):
+        raise PeerProtocolError(f"malformed start of a node: an incarnation has {INCARNATION_SIZE} bytes")
+    return incarnation
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,22 +50,12 @@ class Start:
     earlier: tuple[Earlier, ...]
 
     @classmethod
-    def from_wire(cls, fields: Mapping[str, Any], version: int) -> Self:
-        """Return the start that the fields of an entry or of a HELLO describe. Raises PeerProtocolError."""
-        generation, incarnation = fields.get("generation"), fields.get("incarnation", b"")
-        rows = fields.get("earlier", [])
-        if not (
-            is_uint(generation)
-            and isinstance(incarnation, bytes)
-            and len(incarnation) in (0, INCARNATION_SIZE)  # empty: written before nodes had incarnations
-            and isinstance(rows, list)
-            and len(rows) <= EARLIER_MAX
-            and all(isinstance(row, list) and len(row) == 3 for row in rows)
-            and all(is_uint(row[0]) and is_uint(row[1]) and isinstance(row[2], bytes) for row in rows)
-        ):
-            raise PeerProtocolError("malformed start of a node: generation, incarnation or earlier is wrong")
-        earlier = tuple([Earlier(*row) for row in rows])
-        return cls(generation=generation, version=version, incarnation=incarnation, earlier=earlier)
+    def from_wire(cls, fields: object, version: int) -> Self:
+        """Return the start that the fields of a HELLO describe. Raises PeerProtocolError."""
+        start = decode(fields, StartFields, "start of a node")
+        incarnation = _checked_incarnation(start)
+        earlier = start.get("earlier", ())
+        return cls(generation=start["generation"], version=version, incarnation=incarnation, earlier=earlier)
 
     def to_wire(self) -> dict[str, object]:
         """Return the fields that describe a start in entries and HELLOs."""
@@ -167,43 +156,11 @@ class Entry:
         return fields
 
     @classmethod
-    def from_wire(cls, fields: Mapping[str, Any]) -> Self:
-        """Return the entry in a map of `to_wire`.
-
-        Raises:
-            PeerProtocolError: a field is missing or of the wrong type.
-        """
-        try:
-            start = Start.from_wire(fields, fields["version"])
-            entry = cls(
-                id=fields["id"],
-                name=fields["name"],
-                address=fields["address"],
-                weight=fields["weight"],
-                zone=fields["zone"],
-                host=fields["host"],
-                status=Status(fields["status"]),
-                generation=start.generation,
-                version=start.version,
-                seats=fields["seats"],
-                incarnation=start.incarnation,
-                earlier=start.earlier,
-                follows=tuple(fields["follows"]) if "follows" in fields else None,
-            )
-        except (KeyError, TypeError, ValueError) as error:
-            raise PeerProtocolError(f"malformed member entry: {error}") from error
-        if not (
-            is_node_id(entry.id)
-            and isinstance(entry.seats, bytes)
-            and isinstance(entry.address, str)
-            and 0 < len(entry.address) <= ADDRESS_MAX
-            and all(is_label(text) for text in (entry.name, entry.zone, entry.host))
-            and all(is_uint(number) for number in (entry.weight, entry.version))
-            and entry.weight > 0
-            and all(map(is_node_id, entry.follows or ()))
-        ):
-            raise PeerProtocolError("malformed member entry: a field has the wrong type or is out of range")
-        return entry
+    def from_wire(cls, fields: object) -> Self:
+        """Return the entry in a map of `to_wire`. Raises PeerProtocolError."""
+        entry = decode(fields, EntryFields, "member entry")
+        _checked_incarnation(entry)
+        return cls(**entry)
 
 
 def started_again(last: Entry, incarnation: bytes, **changes: object) -> Entry:
@@ -307,24 +264,19 @@ class Membership:
         """Return the ids of all removed nodes that this node has heard of. GIVE, REMIND and CLAIM carry them."""
         return [id for id, entry in sorted(self.entries.items()) if entry.status is Status.REMOVED]
 
-    def digests(self) -> list[list[object]]:
-        """Return ``[[id, generation, version], ...]``, with which a gossip exchange begins."""
-        return [[id, *self.entries[id].digest] for id in sorted(self.entries)]
+    def digests(self) -> list[tuple[bytes, int, int]]:
+        """Return the id, the generation and the version of each entry, with which a gossip exchange begins."""
+        return [(id, *self.entries[id].digest) for id in sorted(self.entries)]
 
-    def compare(self, digests: object, removed_hash: object = None) -> tuple[list[Entry], list[bytes]]:
+    def compare(
+        self, digests: Iterable[tuple[bytes, int, int]], removed_hash: object = None
+    ) -> tuple[list[Entry], list[bytes]]:
         """Return the entries that the sender of *digests* may lack, and the ids of those that this node lacks.
 
         A removal does not change a digest. So the returned entries include all removed ones, unless the sender has the
         same *removed_hash*.
-
-        Raises:
-            PeerProtocolError: *digests* is malformed.
         """
-        theirs: dict[bytes, Digest] = {}
-        for row in digests if isinstance(digests, list) else [None]:
-            if not (isinstance(row, list) and len(row) == 3 and is_node_id(row[0]) and all(map(is_uint, row[1:]))):
-                raise PeerProtocolError("gossip digests must list [node id, generation, version]")
-            theirs[row[0]] = (row[1], row[2])
+        theirs = {id: (generation, version) for id, generation, version in digests}
         removals_differ = removed_hash != self.removed_hash
         send = [
             entry

@@ -16,7 +16,8 @@ from dynafast._ext.data.seat_rows import difference, rows_of, union
 from dynafast.core.cluster.entries import Entry
 from dynafast.errors import PeerProtocolError
 from dynafast.limits import SEATS_MAX_COUNT
-from dynafast.protocol import Status, is_uint
+from dynafast.messages import SeatRow
+from dynafast.protocol import Status
 
 _SEAT = struct.Struct(">IBI")
 _GIVEN = 0x80  # bit in the byte of the seat's number: the seat was given away, and not yet seen to be taken
@@ -220,17 +221,11 @@ class SeatMap:
         holder = self.owners[partition].get(number) or self.moving.get(partition, {}).get(number)
         return k <= (self.lost.get(partition, {}).get(number, 0) if holder is None else holder.k)
 
-    def from_wire(self, message: object) -> list[Seat]:
-        """Return the seats that a message lists. Raises PeerProtocolError, also if the cluster has no such seat."""
-        seats = []
-        for fields in message if isinstance(message, list) else [None]:
-            match fields:
-                case [partition, seat, k] if (
-                    all(map(is_uint, fields)) and partition < self.partitions and seat < self.replicas and 0 < k < 2**32
-                ):
-                    seats.append(Seat(partition, seat, k))
-                case _:
-                    raise PeerProtocolError("seats must be a list of [partition, seat, k] that the cluster has")
+    def from_wire(self, rows: Iterable[SeatRow]) -> list[Seat]:
+        """Return the seats that a message lists. Raises PeerProtocolError if the cluster has no such seat."""
+        seats = [Seat(*row) for row in rows]
+        if any(seat.partition >= self.partitions or seat.seat >= self.replicas for seat in seats):
+            raise PeerProtocolError("a message lists a seat that the cluster does not have")
         return seats
 
     def vacant(self, partition: int) -> dict[int, int]:

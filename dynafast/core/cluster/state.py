@@ -28,7 +28,7 @@ from dynafast.core.cluster.identity import ClusterFacts, Given
 from dynafast.core.cluster.placement import Member, Placement
 from dynafast.core.cluster.regions import Placements, group_seats, in_turns, place_regions
 from dynafast.core.cluster.seats import Seat, SeatGroup, SeatMap, pack, repack, unpack
-from dynafast.errors import InvariantViolation, RefusedError, StoreError
+from dynafast.errors import BadRequestError, InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
 from dynafast.storage.interface import Batch, Space, Store
 
@@ -454,6 +454,11 @@ class ClusterState:
     def partition_of(self, object_key: bytes) -> int:
         """Return the partition of an object key: ``position (8 bytes, big-endian) + key``."""
         return partition_at(int.from_bytes(object_key[:8], "big"), self.facts.partitions)
+
+    def check_partition(self, partition: int) -> None:
+        """Raise BadRequestError unless a partition that a request names exists."""
+        if partition >= self.facts.partitions:
+            raise BadRequestError(f"the partition must be in 0..{self.facts.partitions - 1}")
 
     def preference(self, partition: int) -> list[bytes]:
         """Return the whole preference list of *partition* in this node's region, as node ids."""

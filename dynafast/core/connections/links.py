@@ -11,7 +11,7 @@ from typing import Any
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.core.cluster.entries import NODE_ID_SIZE, Entry, is_node_id
+from dynafast.core.cluster.entries import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.connections.access import Access
 from dynafast.core.connections.closures import Closures, Limit
@@ -24,6 +24,7 @@ from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.join import hello
 from dynafast.errors import AccessDeniedError, BadRequestError, OverloadedError, PeerProtocolError, RefusedError
 from dynafast.limits import RANK_ONCE_FORMAT, WIRE_VERSION
+from dynafast.messages import NODE_ID_SIZE, TimeReport, decode_leniently, encode
 from dynafast.protocol import Op, Status, is_uint
 from dynafast.releases import UNLISTED_OPS
 
@@ -131,7 +132,7 @@ class Links:
         runner.progress.watch(connection)
         peer.heard_ns = runner.now_ns
         peer.suspected = False
-        runner.component(Timekeeper).hear(peer, fields, runner.now_ns - HELLO_NS)
+        runner.component(Timekeeper).hear(peer, decode_leniently(fields, TimeReport, "HELLO"), runner.now_ns - HELLO_NS)
         runner.component(Gossip).hurry()
         runner.linked(peer)
         runner.trace("peer.linked", peer=peer.name)
@@ -214,7 +215,7 @@ class Links:
             **self._format_switch.told(),
             "ops": [op.value for op in Op],
             **({"leads": True} if takes_leads else {}),
-            **self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer"),
+            **encode(self._runner.component(Timekeeper).report(to_peer=fields["role"] == "peer")),
         }
 
     def _check_peer(self, fields: dict[Any, Any]) -> None:

@@ -19,7 +19,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
-from dynafast._ext.data.atomic import Register, register_of
+from dynafast import messages
+from dynafast._ext.data.atomic import Register, is_atomic_key, register_of
 from dynafast._ext.keys import split_item
 from dynafast._ext.request.apply_page import PageBatch, accept, next_register, prepare, without_values
 from dynafast._ext.request.counting import has_seats, majority, overlapping
@@ -28,11 +29,12 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.states import StatePage
 from dynafast._ext.wire.connection import Connection
 from dynafast.access import Level
+from dynafast.core.background.responses import Respond
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies import apply_state
 from dynafast.core.copies.apply_rows import Load, RowBatch
-from dynafast.core.copies.apply_state import AGE_MAX, Row, Writer, page_of, rows_of
+from dynafast.core.copies.apply_state import AGE_MAX, check_states, page_of
 from dynafast.core.copies.standby import Standby, Votes
 from dynafast.core.feed.polls import RETRY, FeedPolls
 from dynafast.core.gc.epochs import follow_refusal
@@ -47,13 +49,14 @@ from dynafast.errors import (
     StoreError,
 )
 from dynafast.limits import ITEMS_FORMAT
+from dynafast.messages import Loaded, Row, Writer, decode
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
 
 REQUESTS_MAX = 16  # requests that a node leads at once
 RESPONSE_MS = 4000
 FINAL = ("standby", "superseded")  # if even one seat refuses with such a code, the whole request fails
 
-Done = Callable[[Any, DynafastError | None], None]
+Done = Callable[[list[bool], DynafastError | None], None]
 States = list[Row] | StatePage
 
 
@@ -67,24 +70,26 @@ class Applier(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {
-            Op.APPLY: partial(self._apply, Op.APPLY),
-            Op.FENCE: partial(self._apply, Op.FENCE),
-            Op.APPLY_PAGE: partial(self._apply, Op.APPLY_PAGE),
-            Op.LOAD: self._on_load,
-        }
+        return (
+            messages.Apply.served_by(self._apply)
+            | messages.Fence.served_by(self._apply)
+            | messages.ApplyPage.served_by(self._apply)
+            | messages.Load.served_by(self._on_load)
+        )
 
     # ---- the node that leads a request
 
-    def _apply(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
-        """[writer, states or page] -> {"applied", "problem", "time"}, and without states "pristine"."""
-        was_pristine = isinstance(fields[0], list) and fields[0][4:] == [True]
-        writer = Writer.from_wire(fields[0][:4] if was_pristine else fields[0])
-        states: States = page_of(fields[1]) if op is Op.APPLY_PAGE else rows_of(fields[1])
+    def _apply(self, connection: Connection, id: int, request: messages.Apply | messages.ApplyPage) -> None:
+        """Respond with "applied", "problem" and "time", and without states also with "pristine"."""
+        was_pristine = request.writer[4:] == [True]
+        writer = decode(request.writer[:4] if was_pristine else request.writer, Writer, "writer")
+        states: States = page_of(request.page) if isinstance(request, messages.ApplyPage) else request.states
+        if isinstance(states, list):
+            check_states(states)
         self._check_rights(connection, writer, states)
-        self._check_node(op)
+        self._check_node(request.op)
         if isinstance(states, list):  # a page is not checked: it leaves the states that need these checks to APPLY
-            self._check_rows(op, states)
+            self._check_rows(request.op, states)
         self.runner.component(Standby).check_writer(writer.mirror)
         self._count += 1
 
@@ -97,8 +102,8 @@ class Applier(RequestHandler):
                 result = {"applied": applied, "problem": cause, "time": self.cluster.clock.now()}
                 connection.reply(id, result if states else result | {"pristine": self._is_pristine()})
 
-        request = _Request(self, writer, states, done, keeps_versions=was_pristine or writer.mirror is not None)
-        self.runner.admission.run(request.begin, awaited=True)
+        led = _Request(self, writer, states, done, keeps_versions=was_pristine or writer.mirror is not None)
+        self.runner.admission.run(led.begin, awaited=True)
 
     def _is_pristine(self) -> bool:
         """Whether no key has ever had a version, and all members accept a writer that says so."""
@@ -153,56 +158,57 @@ class Applier(RequestHandler):
         clock = self.cluster.clock
         return writer.time < clock.floor(self.cluster.replica.epoch) or writer.time + AGE_MAX < clock.now()
 
-    def ask(self, peer: Peer, fields: list[Any], done: Done) -> None:
+    def ask(self, peer: Peer, request: messages.Load, done: Respond[Loaded]) -> None:
         """Send LOAD to a node, which may be this one."""
 
-        def heard(result: Any, error: DynafastError | None) -> None:
+        def heard(result: Loaded | None, error: DynafastError | None) -> None:
             if error is not None:
                 self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch) or self._refused_epoch
             self.runner.admission.charge(partial(done, result, error), awaited=True)
 
         if not peer.me:
-            self.runner.call(peer, Op.LOAD, fields, RESPONSE_MS, heard)
+            self.runner.call(peer, request, RESPONSE_MS, heard)
             return
         try:
-            self._load(fields, lambda results: heard(results, None))
+            self._load(request, lambda results: heard(results, None))
         except (RequestError, StoreError) as error:
             heard(None, self.cluster.refusal(error) if isinstance(error, StoreError) else error)
 
     # ---- the seats
 
-    def _on_load(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """LOAD [step, writer, epoch, rows] -> [epoch, [[seats, result], ...]]; see docs/internals/peer-protocol.md."""
+    def _on_load(self, connection: Connection, id: int, request: messages.Load) -> None:
         try:
-            self.runner.admission.absorb(partial(self._load, fields, partial(connection.reply, id)))
+            self.runner.admission.absorb(partial(self._load, request, partial(connection.reply, id)))
         except (OverflowError, TypeError, ValueError) as error:
             raise PeerProtocolError(f"malformed LOAD: {error}") from error
 
-    def _load(self, fields: list[Any], done: Callable[[list[Any]], None]) -> None:
-        step, writer, epoch, rows = fields[0], Writer.from_wire(fields[1]), fields[2], fields[3]
+    def _load(self, request: messages.Load, done: Callable[[Loaded], None]) -> None:
+        step = request.step
+        writer = request.writer
         replica, requests = self.cluster.replica, self.runner.requests
         if requests.starting:
             raise RefusedError(f"node {self.cluster.own.name} is starting", code="starting")
-        is_page = step in ("prepare", "accept")
-        if not is_page and not all(isinstance(key, bytes) and len(key) > 8 for key, _ in rows):
-            raise PeerProtocolError("LOAD must list [object key, argument]")
         self.runner.component(Standby).check_writer(writer.mirror)
         self.cluster.clock.observe(writer.time)
         requests.commit()
-        if step not in ("read", "agree") and self._is_stale(epoch):
+        if step not in ("read", "agree") and self._is_stale(request.epoch):
             raise RefusedError("garbage collection has run meanwhile", {"round": replica.epoch}, code="stale-round")
         if step == "prepare":
-            self.runner.when_synced(partial(done, [replica.epoch, prepare(requests, *rows)]))
+            ballot, keys = decode(request.rows, tuple[messages.UInt, list[bytes]], "LOAD")
+            self.runner.when_synced(partial(done, (replica.epoch, prepare(requests, ballot, keys))))
         elif step == "accept":
-            self.runner.after_sync(partial(done, [epoch, accept(requests, *rows)]))
+            keys, records = decode(request.rows, tuple[list[bytes], list[bytes]], "LOAD")
+            self.runner.after_sync(partial(done, (request.epoch, accept(requests, keys, records))))
         elif step == "read":
-            done([replica.epoch, [self._read(writer, key, whole=whole) for key, whole in rows]])
+            reads = decode(request.rows, messages.ReadRows, "LOAD")
+            done((replica.epoch, [self._read(writer, key, whole=whole) for key, whole in reads]))
         elif step == "write":
-            results = [[self._seats(key), None] for key, _ in rows]
-            merge_records(requests, [row for row, (seats, _) in zip(rows, results, strict=True) if seats])
-            self.runner.after_sync(partial(done, [epoch, results]))
-        elif step == "agree" and rows:
-            self._agree(writer, [(key, seen, *rows_of([row])) for key, (seen, row) in rows], done)
+            writes = decode(request.rows, messages.WriteRows, "LOAD")
+            results = [(self._seats(key), None) for key, _ in writes]
+            merge_records(requests, [row for row, (seats, _) in zip(writes, results, strict=True) if seats])
+            self.runner.after_sync(partial(done, (request.epoch, results)))
+        elif step == "agree" and request.rows:
+            self._agree(writer, decode(request.rows, messages.AgreeRows, "LOAD"), done)
         else:
             raise PeerProtocolError("the step of LOAD must be read, write, agree, prepare or accept")
 
@@ -212,30 +218,34 @@ class Applier(RequestHandler):
     def _seats(self, key: bytes) -> int:
         return self.cluster.view.own[self.cluster.partition_of(key)]
 
-    def _read(self, writer: Writer, key: bytes, *, whole: bool) -> list[Any]:
+    def _read(self, writer: Writer, key: bytes, *, whole: bool) -> tuple[int, int | bytes | None]:
         """Return the seats, and an atomic key's version, or another key's record, usually without its values."""
         try:
             record = self.cluster.replica.read(key)
             if record is None:
-                return [self._seats(key), None]
+                return self._seats(key), None
             if key.startswith(ATOMIC_PREFIX, 8):
-                return [self._seats(key), register_of(record).version]
+                return self._seats(key), register_of(record).version
         except StoreError:  # a record that cannot be read counts as no response
-            return [0, None]
+            return 0, None
         if whole or apply_state.has_arrived(writer, record):
-            return [self._seats(key), record.encode()]
-        return [self._seats(key), without_values(record).encode()]
+            return self._seats(key), record.encode()
+        return self._seats(key), without_values(record).encode()
 
-    def _agree(self, writer: Writer, rows: list[tuple[Any, ...]], done: Callable[[list[Any]], None]) -> None:
+    def _agree(self, writer: Writer, rows: messages.AgreeRows, done: Callable[[Loaded], None]) -> None:
         """Run an agreement about each key. Its result says whether the key has this state or a later one."""
-        results: dict[int, list[Any]] = {}
+        for key, (_, row) in rows:
+            check_states([row])
+            if not is_atomic_key(key):
+                raise PeerProtocolError("only an atomic key has agreements")
+        results: dict[int, tuple[int, bool]] = {}
 
         def settled(index: int, register: Register | None) -> None:
-            results[index] = [0, register is not None and apply_state.is_listed(writer, register)]
+            results[index] = 0, register is not None and apply_state.is_listed(writer, register)
             if len(results) == len(rows):
-                done([0, [results[index] for index in range(len(rows))]])
+                done((0, [results[index] for index in range(len(rows))]))
 
-        for index, (key, seen, row) in enumerate(rows):
+        for index, (key, (seen, row)) in enumerate(rows):
             change = partial(self._change, writer, row, seen)
             settle(self.runner.requests, key, RESPONSE_MS // 2, partial(settled, index), change)
 
@@ -328,25 +338,25 @@ class _Request:
             return
         self._step, self._awaited = step, len(loads) + 1
         for kind, peer, rows, keys in loads:
-            self._handler.ask(
-                peer, [kind, list(self._writer), self._epoch, rows], partial(self._heard, step, peer, keys)
-            )
+            request = messages.Load(kind, self._writer, self._epoch, rows)
+            self._handler.ask(peer, request, partial(self._heard, step, peer, keys))
         self._advance(step)
 
     def _is_enough(self, votes: Votes, holders: tuple[Peer, ...]) -> bool:
         hosts = len({peer.host for peer in holders})
         return has_seats(votes, self._wanted[self._step], hosts, self._cluster.facts.replicas)
 
-    def _heard(self, step: str, peer: Peer, keys: object, response: Any, error: DynafastError | None) -> None:
+    def _heard(self, step: str, peer: Peer, keys: object, response: Loaded | None, error: DynafastError | None) -> None:
         if step != self._step:
             return
         if error is not None and not (isinstance(self._problem, RequestError) and self._problem.code in FINAL):
             self._problem = error
-        with suppress(TypeError, ValueError):  # a response that is missing or malformed does not count
+        if response is not None:
             epoch, results = response
             self._collected = max(self._collected, epoch)
-            if self._batch.heard(peer, keys, results):
-                self._epoch = min(self._epoch, epoch)
+            with suppress(TypeError, ValueError):  # malformed results do not count
+                if self._batch.heard(peer, keys, results):
+                    self._epoch = min(self._epoch, epoch)
         self._advance(step)
 
     def _advance(self, step: str) -> None:

@@ -11,13 +11,13 @@ from dynafast._ext.request.view import Peer
 from dynafast.core.cluster.seats import SEAT_MASKS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies import apply_state
-from dynafast.core.copies.apply_state import Row, Writer
 from dynafast.core.copies.standby import Votes
 from dynafast.core.repair.responses import ABSENT
+from dynafast.messages import Row, Writer
 from dynafast.protocol import APPENDS
 from dynafast.storage.interface import object_key
 
-Load = tuple[str, Peer, list[Any], Any]  # a step of LOAD, to whom, its rows, and which keys these are
+Load = tuple[str, Peer, list[object], Any]  # a step of LOAD, to whom, its rows, and which keys these are
 
 
 @dataclass(slots=True)
@@ -91,7 +91,7 @@ class RowBatch:
                 if not keeps_versions:
                     one.row = apply_state.without_used_version(one.row, one.version, epoch)
                 leaders = [peer for peer in one.holders if peer.me or peer.usable][:1]
-                asks += [("agree", peer, one, [one.version, list(one.row)]) for peer in leaders]
+                asks += [("agree", peer, one, (one.version, one.row)) for peer in leaders]
             else:  # a write that has already arrived is only spread further: a new record could cover later writes
                 record = (one.arrived or self._new_record(one)).encode()
                 asks += [("write", peer, one, record) for peer in one.holders]

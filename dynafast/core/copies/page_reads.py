@@ -21,6 +21,9 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any
 
+from msgspec.structs import replace
+
+from dynafast import messages
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.feed import live_states
 from dynafast._ext.data.listing import Listing, StatePacker
@@ -30,7 +33,6 @@ from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
-from dynafast.core.cluster.seats import SEAT_MASKS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies.standby import Votes
 from dynafast.core.feed.polls import RETRY, FeedPolls
@@ -47,7 +49,7 @@ from dynafast.errors import (
     RefusedError,
     UnavailableError,
 )
-from dynafast.protocol import FEED_KEYS_MAX, Op, cursor_at, is_uint, size_of
+from dynafast.protocol import FEED_KEYS_MAX, Op, cursor_at, size_of
 from dynafast.storage.interface import SCAN_SIZE, partition_range
 
 PAGES_MAX = 16  # PAGE requests that a node leads at once
@@ -111,20 +113,15 @@ class PageReads(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        pages = {op: partial(self._on_page, op) for op in (Op.PAGE, Op.LOCAL_PAGE)}
-        return {**pages, Op.MATCH: self._on_match}
+        pages = messages.Page.served_by(self._on_page) | messages.LocalPage.served_by(self._on_page)
+        return pages | messages.Match.served_by(self._on_match)
 
-    def _on_page(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
-        """PAGE [prefix, cursor, end, packed, relay] -> {"page", "states", "cursor", "partitions", "load", "time"}."""
+    def _on_page(self, connection: Connection, id: int, request: messages.Page) -> None:
         cluster = self.cluster
-        prefix, cursor, end, packed, relay = fields
-        is_relayed = connection.role == "peer" and isinstance(relay, list) and len(relay) == 1
-        if not (end is None or is_uint(end)) or not isinstance(packed, bool) or (relay is not None and not is_relayed):
-            raise BadRequestError("PAGE must have a prefix, a cursor or null, a position or null, a boolean and null")
-        token_prefix = relay[0] if is_relayed else connection.prefix
-        if not isinstance(token_prefix, bytes | None):
-            raise BadRequestError("a relayed PAGE must have the prefix of its token, or null")
-        wanted = self._select(prefix, cursor, token_prefix)
+        if request.relay is not None and connection.role != "peer":
+            raise BadRequestError("only a node may relay a PAGE")
+        token_prefix = connection.prefix if request.relay is None else request.relay[0]
+        wanted = self._select(request.prefix, request.cursor, token_prefix)
         if any(cluster.lacks(member.id, Op.MATCH) for member in cluster.membership.members()):
             raise RefusedError("some nodes run an earlier release: use SCAN and STATES", code="unknown-op")
         if cluster.clock.ahead:  # it would leave out every value with a TTL
@@ -132,12 +129,12 @@ class PageReads(RequestHandler):
         self.runner.component(FeedPolls).admit(connection)
         if self._pages.full:
             raise OverloadedError(f"{PAGES_MAX} pages of states are being read at this node", RETRY)
-        page = _Page(self, op, wanted, end, packed=packed)
-        relayed = None if is_relayed else [*fields[:4], [token_prefix]]
+        page = _Page(self, request.op, wanted, request.end, packed=request.packed)
+        relayed = replace(request, relay=(token_prefix,)) if request.relay is None else None
         self._pages.respond(connection, id, page.response(relayed))
 
-    def _select(self, prefix: object, cursor: object, token_prefix: bytes | None) -> Selection:
-        options = {"prefix": prefix, "cursor": cursor, "atomic": True, "items": True}
+    def _select(self, prefix: bytes, cursor: bytes | None, token_prefix: bytes | None) -> Selection:
+        options = messages.ScanOptions(prefix=prefix, cursor=cursor, atomic=True, items=True)
         data_format = self.runner.requests.stored_format
         return select(options, self.cluster.facts, token_prefix=token_prefix, data_format=data_format)
 
@@ -208,26 +205,24 @@ class PageReads(RequestHandler):
 
     # ---- the other seats
 
-    def _on_match(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """MATCH [prefix, bounded, now, [[after, until, root, digest], ...]] -> [[seats, until, digests], ...]."""
-        prefix, bounded, now, rows = fields
-        if not (isinstance(bounded, bool) and is_uint(now) and isinstance(rows, list) and all(map(_is_bounds, rows))):
-            raise PeerProtocolError("MATCH must be [prefix, bounded, now, [[after, until, root, digest], ...]]")
-        wanted = self._select(prefix, None, b"" if bounded else None)
+    def _on_match(self, connection: Connection, id: int, request: messages.Match) -> None:
+        if any(after >= until for after, until, _, _ in request.extents):
+            raise PeerProtocolError("an extent of MATCH must end above its start")
+        wanted = self._select(request.prefix, None, b"" if request.bounded else None)
         if self._matches.full:
             raise OverloadedError(f"{MATCHES_MAX} pages of states are being compared at this node", RETRY)
-        self._matches.respond(connection, id, self._match(wanted, now, rows))
+        self._matches.respond(connection, id, self._match(wanted, request))
 
-    def _match(self, wanted: Selection, now: int, rows: list[list[Any]]) -> Generator[Step, Any, list[object]]:
-        results: list[object] = []
+    def _match(self, wanted: Selection, request: messages.Match) -> Generator[Step, Any, list[messages.Matched]]:
+        results: list[messages.Matched] = []
         budget = self.budget(packed=True, scale=2)
-        for after, until, root, digest in rows:
-            extent, digests = self.extent(wanted, after, until, now), None
+        for after, until, root, digest in request.extents:
+            extent, digests = self.extent(wanted, after, until, request.now), None
             if extent.seats and (root is None or root != extent.root):
                 is_whole = yield from self.read(extent, wanted, budget)
                 if not is_whole or extent.listing.digest != digest:
-                    digests = [list(pair) for pair in extent.listing.digests().items()]
-            results.append([extent.seats, extent.until, digests])
+                    digests = list(extent.listing.digests().items())
+            results.append((extent.seats, extent.until, digests))
             if extent.until != until:
                 break
         yield from self.synced()
@@ -256,7 +251,7 @@ class _Page:
         """The seats that count."""
         return self.handler.cluster.local_view if self.op is Op.LOCAL_PAGE else self.handler.cluster.view
 
-    def response(self, relayed: list[Any] | None) -> Generator[Step, Any, object]:
+    def response(self, relayed: messages.Page | None) -> Generator[Step, Any, object]:
         """Return the response. A node that cannot read the first partition sends *relayed* to one that can."""
         handler, facts = self.handler, self.handler.cluster.facts
         yield Rest()
@@ -306,11 +301,11 @@ class _Page:
                 return
             after = until
 
-    def _relay(self, partition: int, fields: list[Any] | None) -> Generator[Step, Any, object]:
+    def _relay(self, partition: int, request: messages.Page | None) -> Generator[Step, Any, object]:
         for peer in self.view.holders[partition]:
-            if fields is not None and not peer.me and peer.usable:
+            if request is not None and not peer.me and peer.usable:
                 with suppress(DynafastError):
-                    return (yield Ask(peer, self.op, fields))
+                    return (yield from Ask(peer, request))
         raise UnavailableError(f"no replica of partition {partition} could lead the read", {"partition": partition})
 
     def _match(self, now: int) -> Conversation:
@@ -319,27 +314,25 @@ class _Page:
         for peer in dict.fromkeys(peer for extent in self.extents for peer in holders[extent.partition]):
             asked = [one for one in self.extents if peer in holders[one.partition] and not self._has_enough(one)]
             if asked and not peer.me and peer.usable:
-                rows = [[one.after, one.until, one.root, one.listing.digest] for one in asked]
+                rows = [(one.after, one.until, one.root, one.listing.digest) for one in asked]
                 with suppress(DynafastError):
-                    results = yield Ask(peer, Op.MATCH, [self.wanted.prefix, self.wanted.bounded, now, rows])
-                    for extent, result in zip(asked, results if isinstance(results, list) else (), strict=False):
+                    results = yield from Ask(peer, messages.Match(self.wanted.prefix, self.wanted.bounded, now, rows))
+                    for extent, result in zip(asked, results, strict=False):
                         self._take(peer, extent, result)
         if lacking := [extent for extent in self.extents if not self._has_enough(extent)]:
             self._end_at(lacking[0].after)
 
-    def _take(self, peer: Peer, extent: _Extent, result: object) -> None:
-        match result:
-            case [0, _, _]:
-                return
-            case [int(seats), until, None] if until == extent.until and seats in SEAT_MASKS:
-                pass
-            case [int(seats), bytes(until), list(rows)] if all(map(_is_digest, rows)) and seats in SEAT_MASKS:
-                differing = extent.listing.digests().items() ^ dict(rows).items()
-                self.unsure.update(key for key, _ in differing if key > extent.after and self.wanted.has(key))
-                if until < extent.until:
-                    self._end_at(until)
-            case _:
-                raise PeerProtocolError("a response to MATCH must list [seats, until, null or digests]")
+    def _take(self, peer: Peer, extent: _Extent, result: messages.Matched) -> None:
+        seats, until, digests = result
+        if not seats:
+            return
+        if digests is not None:
+            differing = extent.listing.digests().items() ^ dict(digests).items()
+            self.unsure.update(key for key, _ in differing if key > extent.after and self.wanted.has(key))
+            if until < extent.until:
+                self._end_at(until)
+        elif until != extent.until:
+            raise PeerProtocolError("a response to MATCH must list its keys unless it has compared the whole extent")
         extent.votes += ((peer.host, seats & self.view.scope),)
 
     def _has_enough(self, extent: _Extent) -> bool:
@@ -390,14 +383,3 @@ class _Page:
             listed = chain(pair for pair in listed if self._wants(pair[0]))
         while records := list(islice(listed, count)):
             yield records if are_all else [pair for pair in records if pair[0] <= until and pair[0] not in self.unsure]
-
-
-def _is_bounds(row: object) -> bool:
-    match row:
-        case [bytes(after), bytes(until), root, digest]:
-            return len(after) >= 8 and after < until and (root is None or is_uint(root)) and is_uint(digest)
-    return False
-
-
-def _is_digest(row: object) -> bool:
-    return type(row) is list and len(row) == 2 and type(row[0]) is bytes and type(row[1]) is int

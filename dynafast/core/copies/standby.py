@@ -10,8 +10,8 @@ May not: decide which role comes next. Clients do that (`dynafast.copies.mirror`
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.clock import to_ms, to_seconds
 from dynafast._ext.codec import dumps, loads
 from dynafast._ext.request.counting import has_seats, majority
@@ -50,7 +50,7 @@ class Standby(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.STANDBY: self._handle}
+        return messages.Standby.served_by(self._handle)
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - any change may matter
         """See `Component`."""
@@ -91,10 +91,10 @@ class Standby(BackgroundTask):
             message = "this cluster is a read-only standby: write to the primary, or run dynafast promote"
         return RefusedError(message, code="standby")
 
-    def check_writer(self, mirror: list[int] | None) -> None:
+    def check_writer(self, mirror: tuple[int, int] | None) -> None:
         """Raise RefusedError unless the writer may apply states.
 
-        *mirror* is the writer's ``[term, generation]``, or None for a client that is not a mirror.
+        *mirror* is the writer's term and generation, or None for a client that is not a mirror.
         """
         role = self.role
         if mirror is None:
@@ -153,7 +153,7 @@ class Standby(BackgroundTask):
     def _exchange(self, peer: Peer, role: ClusterRole, done: Callable[[ClusterRole | None], None]) -> None:
         """Have a node, which may be this one, merge and sync *role*. *done* gets its role; None if it has failed."""
 
-        def heard(result: Any, error: DynafastError | None) -> None:
+        def heard(result: messages.Map | None, error: DynafastError | None) -> None:
             theirs = None
             with suppress(PeerProtocolError, StoreError):
                 if error is None:
@@ -162,7 +162,7 @@ class Standby(BackgroundTask):
             done(theirs)
 
         if not peer.me:
-            self.runner.call(peer, Op.STANDBY, ["merge", role._asdict()], RESPONSE_MS, heard)
+            self.runner.call(peer, messages.Standby("merge", role._asdict()), RESPONSE_MS, heard)
             return
         try:
             self._merge(role)
@@ -173,9 +173,9 @@ class Standby(BackgroundTask):
 
     # ---- requests
 
-    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """STANDBY [step, role]: see docs/reference/protocol.md."""
-        step, role = fields[0], ClusterRole() if fields[1] is None else ClusterRole.from_wire(fields[1])
+    def _handle(self, connection: Connection, id: int, request: messages.Standby) -> None:
+        step = request.step
+        role = ClusterRole() if request.role is None else ClusterRole.from_wire(request.role)
         if step == "merge" and connection.role == "peer":
             self._merge(role)
             self.runner.after_sync(partial(connection.reply, id, self.role._asdict()))
@@ -186,7 +186,7 @@ class Standby(BackgroundTask):
             self._promoters = [*(other for other in self._promoters if not other.lost), connection]
             connection.reply(id, {})
         elif step in ("majority", "all"):
-            self._ask_members(connection, id, None if fields[1] is None else role, everybody=step == "all")
+            self._ask_members(connection, id, None if request.role is None else role, everybody=step == "all")
         else:
             raise BadRequestError("STANDBY must be [majority, all or admit, role or null]")
 

@@ -8,8 +8,8 @@ May not: remember anything about a consumer beyond its waiting poll.
 from collections import Counter
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
@@ -20,8 +20,8 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.log import FeedLog
 from dynafast.core.requests.rights import listed_prefixes, narrowed, stored_prefixes
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, StoreError
-from dynafast.limits import ITEMS_FORMAT, KEY_MAX, TIMEOUT_MAX_MS
-from dynafast.protocol import ATOMIC_PREFIX, LOG_START, RESERVED_PREFIX, Op, is_uint
+from dynafast.limits import ITEMS_FORMAT, KEY_MAX
+from dynafast.protocol import ATOMIC_PREFIX, LOG_START, RESERVED_PREFIX, Op
 
 POLLS_MAX = 1024  # at once
 UNSENT_MAX = 1024 * 1024  # bytes that a consumer has not read, above which it gets no more
@@ -66,7 +66,7 @@ class FeedPolls(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.FEED: self._poll}
+        return messages.Feed.served_by(self._poll)
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - any change may do it
         """See `Component`."""
@@ -118,21 +118,12 @@ class FeedPolls(BackgroundTask):
         has_items = self.runner.requests.stored_format >= ITEMS_FORMAT
         return listed_prefixes(prefix) if has_items else stored_prefixes(prefix)
 
-    def _poll(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """FEED [prefix, position or null, wait]."""
-        prefix, position, wait_ms = fields
-        if (
-            not isinstance(prefix, bytes)
-            or len(prefix) > KEY_MAX
-            or prefix.startswith((ATOMIC_PREFIX, RESERVED_PREFIX))
-        ):
+    def _poll(self, connection: Connection, id: int, request: messages.Feed) -> None:
+        prefix = request.prefix
+        if len(prefix) > KEY_MAX or prefix.startswith((ATOMIC_PREFIX, RESERVED_PREFIX)):
             raise BadRequestError(
                 f"the prefix must be a byte string of at most {KEY_MAX} bytes, and not a reserved one"
             )
-        if position is not None and not (isinstance(position, bytes) and len(position) == len(LOG_START)):
-            raise BadRequestError("the position must be null, or one that this node has returned")
-        if not is_uint(wait_ms) or wait_ms > TIMEOUT_MAX_MS:
-            raise BadRequestError(f"the wait must be in 0..{TIMEOUT_MAX_MS} milliseconds")
         if connection.prefix is not None:
             prefix = narrowed(prefix, connection.prefix)
         log, name = self.log, self.cluster.own.name
@@ -142,9 +133,10 @@ class FeedPolls(BackgroundTask):
         if self._count >= POLLS_MAX:
             raise OverloadedError(f"{POLLS_MAX} polls of the feed are in progress at this node", RETRY)
         self._count += 1
-        until_ns = self.runner.now_ns + wait_ms * 1_000_000
-        poll = _Poll(connection, id, position, prefix, until_ns)
-        if wait_ms and position is not None:  # until the next tick at least, so that a steady load comes in batches
+        until_ns = self.runner.now_ns + request.wait * 1_000_000
+        poll = _Poll(connection, id, request.position, prefix, until_ns)
+        if request.wait and request.position is not None:
+            # It waits until the next tick at least, so that a steady load comes in batches.
             self._waiting.append(poll)
         else:
             self._after_sync(log, poll)

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided
 from dynafast._ext.data.feed import atomic_state, recalls, state_of
 from dynafast._ext.data.record import Record
@@ -24,8 +24,8 @@ from dynafast._ext.request.counting import has_seats, majority
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.responses import Respond
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
-from dynafast.core.cluster.seats import SEAT_MASKS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.polls import RETRY, FeedPolls
 from dynafast.core.gc.by_key import KeyCollection
@@ -33,7 +33,6 @@ from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.responses import ABSENT
 from dynafast.errors import (
     AccessDeniedError,
-    BadRequestError,
     DynafastError,
     OverloadedError,
     PeerProtocolError,
@@ -41,17 +40,15 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
-from dynafast.limits import KEY_MAX
-from dynafast.protocol import FEED_KEYS_MAX, Op, is_uint
+from dynafast.messages import Confirmations, R
 from dynafast.storage.interface import object_key
 
 READS_MAX = 64  # requests at once
 SIZE_MAX = 1024 * 1024  # bytes of values in one message, after which the other keys are left out
 RESPONSE_MS = 2000
 
-State = list[Any]  # as STATES returns it
+State = list[object]  # as STATES returns it
 Votes = dict[int, int]  # host -> the seats that it has stated, as bits
-Done = Callable[[Any, DynafastError | None], None]
 
 
 @dataclass(slots=True)
@@ -87,18 +84,18 @@ class FeedReads(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.STATES: self._states, Op.CONFIRM: self._on_confirm, Op.SETTLE: self._on_settle}
+        return (
+            messages.States.served_by(self._states)
+            | messages.Confirm.served_by(self._on_confirm)
+            | messages.Settle.served_by(self._on_settle)
+        )
 
     # ---- the node that leads a read
 
-    def _states(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """STATES [stored keys] -> {"node": id, "states": [state or null, ...]}."""
+    def _states(self, connection: Connection, id: int, request: messages.States) -> None:
         polls = self.runner.component(FeedPolls)
-        keys = fields[0]
-        if not _are_keys(keys, 0):
-            raise BadRequestError(f"STATES must list at most {FEED_KEYS_MAX} keys of 1 to {KEY_MAX} bytes")
         allowed = polls.prefixes(connection.prefix or b"")
-        if not all(key.startswith(allowed) for key in keys):
+        if not all(key.startswith(allowed) for key in request.keys):
             raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
         polls.admit(connection)
         if self._count >= READS_MAX:
@@ -109,7 +106,7 @@ class FeedReads(RequestHandler):
             self._count -= 1
             connection.reply(id, {"node": self.cluster.own.id, "states": states})
 
-        self.read(keys, self.cluster.view, 0, reply)
+        self.read(request.keys, self.cluster.view, 0, reply)
 
     def read(self, keys: list[bytes], view: View, quorum: int, done: Callable[[list[State | None]], None]) -> None:
         """Read stored keys from a majority of the seats in *view*, or from a larger *quorum*. Call *done* with them."""
@@ -119,20 +116,24 @@ class FeedReads(RequestHandler):
 
         self.runner.admission.run(lambda: _Read(self, view, quorum, padded).begin(keys), awaited=True)
 
-    def ask(self, peer: Peer, op: Op, fields: list[Any], done: Done) -> None:
-        """Send CONFIRM or SETTLE to a node, which may be this one."""
-
-        def heard(result: Any, error: DynafastError | None) -> None:
-            if error is not None:
-                self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch) or self._refused_epoch
-            self.runner.admission.charge(partial(done, result, error), awaited=True)
-
-        if not peer.me:
-            self.runner.call(peer, op, fields, RESPONSE_MS, heard)
-        elif op is Op.SETTLE:
-            self._settle(fields[0], lambda states: heard(states, None))
+    def confirm(self, peer: Peer, request: messages.Confirm, done: Respond[Confirmations]) -> None:
+        """Send CONFIRM to a node, which may be this one."""
+        if peer.me:
+            self._confirm(peer.id, request, partial(self._heard, done))
         else:
-            self._confirm(peer.id, fields[0], fields[1], heard)
+            self.runner.call(peer, request, RESPONSE_MS, partial(self._heard, done))
+
+    def settle(self, peer: Peer, request: messages.Settle, done: Respond[list[State | None]]) -> None:
+        """Send SETTLE to a node, which may be this one."""
+        if peer.me:
+            self._settle(request.keys, lambda states: self._heard(done, states, None))
+        else:
+            self.runner.call(peer, request, RESPONSE_MS, partial(self._heard, done))
+
+    def _heard(self, done: Respond[R], response: R | None, error: DynafastError | None) -> None:
+        if error is not None:
+            self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch) or self._refused_epoch
+        self.runner.admission.charge(partial(done, response, error), awaited=True)
 
     def after_sync(self, done: Callable[[], None]) -> None:
         """Call *done* once all that the store has is durable."""
@@ -144,63 +145,53 @@ class FeedReads(RequestHandler):
 
     # ---- the other seats
 
-    def _on_confirm(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """CONFIRM [epoch, [[object key, digest or record], ...]] -> [epoch, [[seats, true, false or record], ...]]."""
-        epoch, rows = fields
-        if not (
-            is_uint(epoch)
-            and isinstance(rows, list)
-            and all(isinstance(row, list) and len(row) == 2 for row in rows)
-            and all(isinstance(given, bytes) or is_uint(given) for _, given in rows)
-            and _are_keys([row[0] for row in rows], 8)
-        ):
-            raise PeerProtocolError("CONFIRM must be [round, [[object key, digest or record], ...]]")
-
-        def done(result: Any, error: DynafastError | None) -> None:
+    def _on_confirm(self, connection: Connection, id: int, request: messages.Confirm) -> None:
+        def done(result: Confirmations | None, error: DynafastError | None) -> None:
             if isinstance(error, RequestError):
                 connection.fail(id, error.code, str(error), error.details)
             else:
                 connection.reply(id, result)
 
-        self.runner.admission.run(partial(self._confirm, connection.peer, epoch, rows, done), awaited=True)
+        self.runner.admission.run(partial(self._confirm, connection.peer, request, done), awaited=True)
 
-    def _confirm(self, sender: bytes, epoch: int, rows: list[list[Any]], done: Done) -> None:
+    def _confirm(self, sender: bytes, request: messages.Confirm, done: Respond[Confirmations]) -> None:
         """Compare each record with a digest, or merge another into it. Respond once the results are durable."""
         cluster, replica = self.cluster, self.cluster.replica
-        if self._is_stale(epoch) and any(isinstance(given, bytes) for _, given in rows):
+        if self._is_stale(request.epoch) and any(isinstance(given, bytes) for _, given in request.rows):
             details = {"round": replica.epoch}
             done(None, RefusedError("the records were read in an earlier GC epoch", details, code="stale-round"))
             return
-        found: list[list[object]] = []
+        found: list[tuple[int, bool | bytes]] = []
         size = 0
-        for key, given in rows:
+        for key, given in request.rows:
             seats = 0 if self.runner.requests.starting else cluster.view.own[cluster.partition_of(key)]
             result: bool | bytes = False
             try:
-                if seats and isinstance(given, bytes):
+                if not seats:
+                    result = False
+                elif isinstance(given, bytes):
                     record = Record.decode(given)
                     if not self.runner.component(KeyCollection).reaped(sender, key, record):
                         replica.merge(key, record)
                     result = True
-                elif seats and recalls(replica, key, given):
+                elif recalls(replica, key, given):
                     result = True
-                elif seats and size < SIZE_MAX:
+                elif size < SIZE_MAX:
                     record = replica.read(key) or ABSENT
                     result = record.digest() == given or (not is_atomic_key(key) and record.encode())
                     size += 0 if result is True else record.size()
             except (StoreError, ValueError):  # a record that cannot be read or written counts as no response
                 result = False
-            found.append([seats, result])
-        self.after_sync(partial(done, [replica.epoch, found], None))
+            found.append((seats, result))
+        self.after_sync(partial(done, (replica.epoch, found), None))
 
     def _is_stale(self, epoch: int) -> bool:
         return epoch < self.cluster.replica.epoch
 
-    def _on_settle(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """SETTLE [object keys] -> [state or null, ...]."""
-        if not _are_keys(fields[0], 8) or not fields[0] or not all(map(is_atomic_key, fields[0])):
+    def _on_settle(self, connection: Connection, id: int, request: messages.Settle) -> None:
+        if not all(map(is_atomic_key, request.keys)):
             raise PeerProtocolError("SETTLE must list the object keys of atomic keys")
-        self._settle(fields[0], partial(connection.reply, id))
+        self._settle(request.keys, partial(request.reply, connection, id))
 
     def _settle(self, keys: list[bytes], done: Callable[[list[State | None]], None]) -> None:
         """Run an agreement about each key."""
@@ -259,18 +250,18 @@ class _Read:
         asks = _by_peer((peer, one) for one in self._keys for peer in one.holders if not peer.me)
         self._awaited = len(asks) + 1
         for peer, some in asks.items():
-            rows = [[one.key, one.own.digest()] for one in some]
-            self._handler.ask(peer, Op.CONFIRM, [self._epoch, rows], partial(self._compared, peer, some))
-        own = [self._epoch, [[seats, True] for _, seats in readable]]
+            request = messages.Confirm(self._epoch, [(one.key, one.own.digest()) for one in some])
+            self._handler.confirm(peer, request, partial(self._compared, peer, some))
+        own: Confirmations = self._epoch, [(seats, True) for _, seats in readable]
         self._handler.after_sync(partial(self._compared, cluster.me, [one for one, _ in readable], own, None))
 
     def _own_record(self, key: bytes) -> Record:
         return self._cluster.replica.read(key) or ABSENT
 
-    def _compared(self, peer: Peer, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:
+    def _compared(self, peer: Peer, keys: list[_ReadKey], response: Confirmations | None, _error: object) -> None:
         if self._resolving:
             return
-        epoch, rows = _confirmations(response, len(keys))
+        epoch, rows = response or (0, [])
         for one, (seats, result) in zip(keys, rows, strict=False):
             if not seats or result is False or one.state is not None:
                 continue
@@ -308,23 +299,24 @@ class _Read:
         writes, agreements = _by_peer((peer, one) for one in behind for peer in one.holders), _by_peer(undecided)
         self._awaited = len(writes) + len(agreements) + 1
         for peer, some in writes.items():
-            rows = [[one.key, one.merged.encode()] for one in some]
-            self._handler.ask(peer, Op.CONFIRM, [self._epoch, rows], partial(self._written, peer, some))
+            request = messages.Confirm(self._epoch, [(one.key, one.merged.encode()) for one in some])
+            self._handler.confirm(peer, request, partial(self._written, peer, some))
         for peer, some in agreements.items():
-            self._handler.ask(peer, Op.SETTLE, [[one.key for one in some]], partial(self._settled, some))
+            self._handler.settle(peer, messages.Settle([one.key for one in some]), partial(self._settled, some))
         self._advance()
 
-    def _written(self, peer: Peer, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:
-        for one, (seats, result) in zip(keys, _confirmations(response, len(keys))[1], strict=False):
+    def _written(self, peer: Peer, keys: list[_ReadKey], response: Confirmations | None, _error: object) -> None:
+        for one, (seats, result) in zip(keys, response[1] if response else [], strict=False):
             if seats and result is True and one.state is None:
                 self._vote(one.synced, peer, seats)
                 self._conclude(one)
         self._advance()
 
-    def _settled(self, keys: list[_ReadKey], response: Any, _error: DynafastError | None) -> None:
-        if isinstance(response, list) and len(response) == len(keys):
+    def _settled(self, keys: list[_ReadKey], response: list[State | None] | None, _error: object) -> None:
+        if response is not None:
             for one, state in zip(keys, response, strict=True):
-                one.state = state if _is_atomic_state(state) else None
+                is_valid = messages.fits(state, messages.AtomicState)
+                one.state = state if is_valid else None
         self._advance()
 
     def _advance(self) -> None:
@@ -357,33 +349,3 @@ def _by_peer(pairs: Iterable[tuple[Peer, _ReadKey]]) -> dict[Peer, list[_ReadKey
     for peer, one in pairs:
         groups.setdefault(peer, []).append(one)
     return {peer: keys for peer, keys in groups.items() if peer.me or peer.usable}
-
-
-def _confirmations(response: Any, count: int) -> tuple[int, list[list[Any]]]:
-    """Return GC epoch and rows of a response to CONFIRM; no rows if it is missing or malformed."""
-    match response:
-        case [epoch, [*rows]] if is_uint(epoch) and len(rows) == count and all(map(_is_confirmation, rows)):
-            return epoch, rows
-    return 0, []
-
-
-def _is_confirmation(row: object) -> bool:
-    return (
-        type(row) is list and len(row) == 2 and (row[0] == 0 or row[0] in SEAT_MASKS) and type(row[1]) in (bool, bytes)
-    )
-
-
-def _is_atomic_state(state: object) -> bool:
-    match state:
-        case [tag, bytes() | None, version, expiry, fence, int(), *_]:
-            return all(map(is_uint, (tag, version, expiry, fence)))
-    return False
-
-
-def _are_keys(keys: object, skip: int) -> bool:
-    """Whether *keys* is a list of at most `FEED_KEYS_MAX` valid keys, each with *skip* extra bytes in front."""
-    return (
-        isinstance(keys, list)
-        and len(keys) <= FEED_KEYS_MAX
-        and all(isinstance(key, bytes) and skip < len(key) <= skip + KEY_MAX for key in keys)
-    )

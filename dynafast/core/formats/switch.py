@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Respond, Responses
@@ -61,7 +62,7 @@ class FormatSwitch(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.UPGRADE: self._handle}
+        return messages.Upgrade.served_by(self._handle)
 
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
@@ -104,10 +105,9 @@ class FormatSwitch(RequestHandler):
             for step, reached in FOLLOW.items():
                 if stage == reached:  # a node that has joined during the switch has missed its steps
                     peers = self.cluster.linked_peers()
-                    self.runner.ask_all(Op.UPGRADE, {peer: [step, False] for peer in peers}, RESPONSE_MS)
+                    self.runner.ask_all(dict.fromkeys(peers, messages.Upgrade(step, False)), RESPONSE_MS)
 
-    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """UPGRADE [step, whether for all members] -> {"stage": that of this node, or the lowest of all}."""
+    def _handle(self, connection: Connection, id: int, request: messages.Upgrade) -> None:
 
         def done(response: object, error: DynafastError | None) -> None:
             if error is None:
@@ -115,18 +115,19 @@ class FormatSwitch(RequestHandler):
             else:
                 connection.fail(id, error.code if isinstance(error, RequestError) else "unavailable", str(error))
 
-        match fields:
-            case [str(request), True] if request in ROUNDS:
-                self._run_steps(ROUNDS[request], done)
-            case [str(step), False] if connection.peer is not None and step in STEPS:
-                self._do(step, done)
-            case [str(step), False] if connection.peer is not None and step in FOLLOW:
-                self._follow(FOLLOW[step])
-                done(_response(self.stage), None)
-            case _:
-                raise BadRequestError("UPGRADE must be [reserve, release or switch, true]")
+        step = request.step
+        is_from_peer = not request.for_all and connection.peer is not None
+        if request.for_all and step in ROUNDS:
+            self._run_steps(ROUNDS[step], done)
+        elif is_from_peer and step in STEPS:
+            self._do(step, done)
+        elif is_from_peer and step in FOLLOW:
+            self._follow(FOLLOW[step])
+            done(_response(self.stage), None)
+        else:
+            raise BadRequestError("UPGRADE must be [reserve, release or switch, true]")
 
-    def _do(self, step: str, done: Respond) -> None:
+    def _do(self, step: str, done: Respond[messages.Upgraded]) -> None:
         """Do one step at this node."""
         if step == "release" and self.stage == FormatStage.RESERVED:
             self._enter(FormatStage.OLD)
@@ -140,12 +141,12 @@ class FormatSwitch(RequestHandler):
         else:
             self.runner.after_sync(lambda: done(_response(self.stage), None))
 
-    def _run_steps(self, steps: Sequence[str], done: Respond) -> None:
+    def _run_steps(self, steps: Sequence[str], done: Respond[messages.Upgraded]) -> None:
         """Have all members do the first of *steps*, and continue with the rest if all have."""
         members = [self.cluster.peers[entry.id] for entry in self.cluster.members()]
         asked = [peer for peer in members if peer.me or peer.link is None or self.cluster.knows(peer, Op.UPGRADE)]
 
-        def conclude(responses: Responses) -> None:
+        def conclude(responses: Responses[messages.Upgraded]) -> None:
             stages = {peer: stage for peer, it in responses.results.items() if (stage := _stage_in(it)) is not None}
             if problems := [_problem(peer, responses.errors.get(peer)) for peer in members if peer not in stages]:
                 done(None, RefusedError("; ".join(sorted(problems)), code="unreachable"))
@@ -154,16 +155,16 @@ class FormatSwitch(RequestHandler):
             else:
                 done(_response(min(stages.values())), None)
 
-        requests = {peer: [steps[0], False] for peer in asked}
-        self.runner.ask_all(Op.UPGRADE, requests, RESPONSE_MS, conclude, own=partial(self._do, steps[0]))
+        requests = dict.fromkeys(asked, messages.Upgrade(steps[0], False))
+        self.runner.ask_all(requests, RESPONSE_MS, conclude, own=partial(self._do, steps[0]))
 
 
-def _response(stage: FormatStage) -> dict[str, str]:
+def _response(stage: FormatStage) -> messages.Upgraded:
     return {"stage": stage.name.lower()}
 
 
-def _stage_in(response: object) -> FormatStage | None:
-    return FormatStage.__members__.get(str(response.get("stage")).upper()) if isinstance(response, dict) else None
+def _stage_in(response: messages.Upgraded) -> FormatStage | None:
+    return FormatStage.__members__.get(response["stage"].upper())
 
 
 def _problem(peer: Peer, error: DynafastError | None) -> str:

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from dynafast import messages
 from dynafast._ext.request import expiring
 from dynafast._ext.request.counting import can_agree, hosts_to_agree
 from dynafast._ext.request.expiring import Proposal
@@ -26,7 +27,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.gc.page_steps import TIMEOUT_MS, WINDOW_PAGES, PageSteps, route
 from dynafast.errors import RefusedError, StoreError
-from dynafast.protocol import Op, is_uint
+from dynafast.protocol import Op
 
 QUEUE_BYTES = 4 << 20
 RETRY_NS = 200_000_000  # after the first failure of a page; it doubles with each further one
@@ -56,7 +57,7 @@ class AtomicExpiry(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return self._steps.serve({Op.GC_PROMISE: self._promise, Op.GC_ACCEPT: self._accept})
+        return self._steps.serve(messages.GcPromise, self._promise) | self._steps.serve(messages.GcAccept, self._accept)
 
     def changed(self, partitions: set[int]) -> None:
         """See `Component`."""
@@ -114,22 +115,23 @@ class AtomicExpiry(BackgroundTask):
             self._retry(attempt)
             return
         if proposal.keys:
-            fields = [proposal.keys, proposal.epoch, proposal.ballot, proposal.states]
-            self._steps.ask(Op.GC_PROMISE, dict.fromkeys(voters, fields), partial(self._promised, attempt, proposal))
+            request = messages.GcPromise(proposal.keys, proposal.epoch, proposal.ballot, proposal.states)
+            self._steps.ask(dict.fromkeys(voters, request), partial(self._promised, attempt, proposal))
         else:  # if this node is the only voter it is done, but its records stay in `Replica.unsynced` until a sync
             self.runner.when_synced(partial(self._agree_singly, attempt, proposal.contested))
 
-    def _promised(self, attempt: _Attempt, proposal: Proposal, responses: Responses) -> None:
+    def _promised(self, attempt: _Attempt, proposal: Proposal, responses: Responses[bytes | list[int]]) -> None:
         if self._has_failed(attempt, responses):
             self._retry(attempt)
             return
         won = self._majorities(attempt.page, len(proposal.keys), responses)
         left = proposal.contested + [key for key, is_won in zip(proposal.keys, won, strict=True) if not is_won]
         chosen = [index for index, is_won in enumerate(won) if is_won]
-        fields = [[proposal.keys[i] for i in chosen], proposal.epoch, [proposal.records[i] for i in chosen]]
-        self._steps.ask(Op.GC_ACCEPT, dict.fromkeys(responses.results, fields), partial(self._accepted, attempt, left))
+        keys = [proposal.keys[index] for index in chosen]
+        request = messages.GcAccept(keys, proposal.epoch, [proposal.records[index] for index in chosen])
+        self._steps.ask(dict.fromkeys(responses.results, request), partial(self._accepted, attempt, left))
 
-    def _accepted(self, attempt: _Attempt, left: list[bytes], responses: Responses) -> None:
+    def _accepted(self, attempt: _Attempt, left: list[bytes], responses: Responses[bytes | list[int]]) -> None:
         """Handle the responses to GC_ACCEPT.
 
         Nobody waits for the outcome, so the votes for each key are not counted. If a replica still has a value
@@ -165,7 +167,7 @@ class AtomicExpiry(BackgroundTask):
         self.queue.release(attempt.page)
         self._fill_window()
 
-    def _has_failed(self, attempt: _Attempt, responses: Responses) -> bool:
+    def _has_failed(self, attempt: _Attempt, responses: Responses[bytes | list[int]]) -> bool:
         """Whether too many seats have refused the whole page. Catch up with their GC epoch if that is why."""
         before = attempt.refused_epoch
         for error in responses.errors.values():
@@ -183,14 +185,12 @@ class AtomicExpiry(BackgroundTask):
     def _may_be_majority(self, page: GarbagePage, voters: Iterable[Peer]) -> bool:
         return _count_hosts(voters) >= hosts_to_agree(_count_hosts(page.peers), self.cluster.facts.local_replicas)
 
-    def _majorities(self, page: GarbagePage, count: int, responses: Responses) -> list[bool]:
+    def _majorities(self, page: GarbagePage, count: int, responses: Responses[bytes | list[int]]) -> list[bool]:
         """Return for each of *count* keys whether a majority of its seats has voted."""
         facts = self.cluster.facts
         hosts = _count_hosts(page.peers)
         voters = [peer.host for peer in responses.results]
-        columns = [
-            seats if _are_seats(seats) and len(seats) == count else bytes(count) for seats in responses.results.values()
-        ]
+        columns = [seats if len(seats) == count else bytes(count) for seats in responses.results.values()]
         rows = list(zip(*columns, strict=True))
         enough = {
             row: can_agree(zip(voters, row, strict=True), hosts, facts.replicas, facts.local_replicas)
@@ -200,23 +200,19 @@ class AtomicExpiry(BackgroundTask):
 
     # ---- the seats
 
-    def _promise(self, _leader: bytes, keys: list[bytes], epoch: int, ballot: int, states: bytes) -> Sequence[int]:
-        self._check_may_vote(epoch)
-        return expiring.promise(self.runner.requests, keys, ballot, states)
+    def _promise(self, _leader: bytes, request: messages.GcPromise) -> Sequence[int]:
+        self._check_may_vote(request.epoch)
+        return expiring.promise(self.runner.requests, request.keys, request.ballot, request.states)
 
-    def _accept(self, _leader: bytes, keys: list[bytes], epoch: int, records: list[bytes]) -> Sequence[int]:
-        self._check_may_vote(epoch)
-        return expiring.accept(self.runner.requests, keys, records)
+    def _accept(self, _leader: bytes, request: messages.GcAccept) -> Sequence[int]:
+        self._check_may_vote(request.epoch)
+        return expiring.accept(self.runner.requests, request.keys, request.records)
 
     def _check_may_vote(self, epoch: int) -> None:
         if self.runner.requests.starting:
             raise RefusedError("this node has just started, and has not heard from a peer yet", code="starting")
         if epoch < (own := self.cluster.replica.epoch):
             raise RefusedError(f"this node is at GC epoch {own}", {"round": own}, code="stale-round")
-
-
-def _are_seats(result: object) -> bool:
-    return isinstance(result, bytes) or (isinstance(result, list) and all(map(is_uint, result)))
 
 
 def _count_hosts(peers: Iterable[Peer]) -> int:

@@ -16,10 +16,10 @@ new epoch makes the writes in flight retry.
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 from xxhash import xxh32_intdigest
 
+from dynafast import messages
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.reaping import count_clearances
 from dynafast._ext.data.replica import MODE_NONE
@@ -29,8 +29,6 @@ from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandle
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.page_steps import TIMEOUT_MS
-from dynafast.errors import PeerProtocolError
-from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
 
 BARRIERS_PER_REST = 12  # tombstones rest for a minute, so barriers are at least five seconds apart
@@ -81,7 +79,7 @@ class Barriers(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.GC_FENCE: self._handle_barrier, Op.GC_FENCED: self._handle_result}
+        return messages.GcFence.served_by(self._handle_barrier) | messages.GcFenced.served_by(self._handle_result)
 
     def mark(self) -> int:
         """Return a number that changes when this node may have lost a record: by a restart, healing or clearance."""
@@ -105,12 +103,12 @@ class Barriers(RequestHandler):
         self._is_leading = True
         runner.trace("round.begun", number=epoch)
 
-        def own(respond: Respond) -> None:
+        def own(respond: Respond[messages.BarrierReport]) -> None:
             runner.after_sync(partial(respond, report, None))
 
         others = [peer for peer in cluster.view.peers if not peer.me]
-        requests = {peer: [epoch, view] for peer in [*others, cluster.me]}
-        runner.ask_all(Op.GC_FENCE, requests, TIMEOUT_MS, partial(self._conclude, epoch, view), own=own)
+        requests = dict.fromkeys([*others, cluster.me], messages.GcFence(epoch, view))
+        runner.ask_all(requests, TIMEOUT_MS, partial(self._conclude, epoch, view), own=own)
 
     def _next_epoch(self, newest: int) -> int:
         """Return the epoch of a new barrier.
@@ -121,21 +119,20 @@ class Barriers(RequestHandler):
         replica = self.cluster.replica
         return max(replica.epoch + 1, newest, replica.gc.over - from_ms(self.runner.rest_ms))
 
-    def _conclude(self, epoch: int, view: int, responses: Responses) -> None:
+    def _conclude(self, epoch: int, view: int, responses: Responses[messages.BarrierReport]) -> None:
         self._is_leading = False
         for error in responses.errors.values():
             epochs.catch_up(self.cluster, error)
-        reports = [[peer.id, report] for peer, report in responses.results.items()]
         if responses.problem is not None:
             self._fail(responses.problem)
         elif view != epochs.view_hash(self.cluster):
             self._fail("the members have changed")
-        elif (barrier := _read_barrier(epoch, view, reports)) is None:
-            self._fail("a member has sent a malformed report")
         else:
+            result = messages.GcFenced(epoch, view, [(peer.id, report) for peer, report in responses.results.items()])
+            barrier = _combined(result)
             self.runner.trace("round.agreed", number=epoch, busy=len(barrier.busy), unclear=len(barrier.unclear))
             others = [peer for peer in responses.results if not peer.me]
-            self.runner.ask_all(Op.GC_FENCED, {peer: [epoch, view, reports] for peer in others}, TIMEOUT_MS)
+            self.runner.ask_all(dict.fromkeys(others, result), TIMEOUT_MS)
             self._passed(barrier)
 
     def _fail(self, problem: str) -> None:
@@ -156,27 +153,22 @@ class Barriers(RequestHandler):
 
     # ---- the members
 
-    def _handle_barrier(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        epoch, view = fields
-        if not (is_uint(epoch) and epoch < 2**63 and is_uint(view)):
-            raise PeerProtocolError("GC_FENCE must be [epoch, hash of the view]")
-        epochs.enter(self.cluster, epoch, view)
+    def _handle_barrier(self, connection: Connection, id: int, request: messages.GcFence) -> None:
+        epochs.enter(self.cluster, request.epoch, request.view)
         self._pause()
-        self.runner.after_sync(partial(connection.reply, id, self._report()))
+        self.runner.after_sync(partial(request.reply, connection, id, self._report()))
 
-    def _handle_result(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        if (barrier := _read_barrier(*fields)) is None:
-            raise PeerProtocolError("GC_FENCED must be [epoch, hash of the view, [[node, report], ...]]")
+    def _handle_result(self, connection: Connection, id: int, request: messages.GcFenced) -> None:
         connection.reply(id, None)
-        self._passed(barrier)
+        self._passed(_combined(request))
 
-    def _report(self) -> list[object]:
+    def _report(self) -> messages.BarrierReport:
         self._entered_ns = self.runner.now_ns
         cluster = self.cluster
         unseated = (partition for partition, seats in enumerate(cluster.view.own) if not seats)
         foreign = [partition for partition in unseated if cluster.me not in epochs.verifiers(cluster, partition)]
         unclear = self._corrupt() | self._left_over(foreign) | self._hinted(foreign)
-        return [self.mark(), sorted(map(xxh32_intdigest, self.runner.requests.busy_keys())), sorted(unclear)]
+        return self.mark(), sorted(map(xxh32_intdigest, self.runner.requests.busy_keys())), sorted(unclear)
 
     def _corrupt(self) -> set[int]:
         replica = self.cluster.replica
@@ -201,17 +193,9 @@ class Barriers(RequestHandler):
         return found
 
 
-def _read_barrier(epoch: object, view: object, reports: object) -> Barrier | None:
-    """Combine the reports of all members. Return None if anything is malformed."""
-    if not (is_uint(epoch) and is_uint(view) and isinstance(reports, list)):
-        return None
-    marks, busy, unclear = {}, set(), set()
-    for row in reports:
-        match row:
-            case [bytes(id), [mark, [*hashes], [*partitions]]] if all(map(is_uint, [mark, *hashes, *partitions])):
-                marks[id] = mark
-                busy.update(hashes)
-                unclear.update(partitions)
-            case _:
-                return None
-    return Barrier(epoch, view, marks, frozenset(busy), frozenset(unclear))
+def _combined(result: messages.GcFenced) -> Barrier:
+    """Combine the reports of all members."""
+    marks = {id: mark for id, (mark, _, _) in result.reports}
+    busy = frozenset(hash for _, (_, hashes, _) in result.reports for hash in hashes)
+    unclear = frozenset(partition for _, (_, _, partitions) in result.reports for partition in partitions)
+    return Barrier(result.epoch, result.view, marks, busy, unclear)

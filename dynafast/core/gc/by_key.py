@@ -32,27 +32,25 @@ This module may not decide anything by the age of a record. The simulator has an
 `trim-early`, `reap-targets-only`, `late-frame`, `late-put`, `confirm-before-flush` and `lead-unverified`.
 """
 
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
 from dynafast._ext.data.record import CONTEXT_MAX_COUNT, Record
 from dynafast._ext.wire.connection import Connection
 from dynafast.backoff import Backoff
-from dynafast.core.background.responses import Responses
+from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.backlog import Backlog
-from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, StoreError
-from dynafast.limits import KEY_MAX
-from dynafast.protocol import Op, is_uint
+from dynafast.errors import CorruptRecordError, DynafastError, StoreError
+from dynafast.messages import ROUND_KEYS_MAX, KeyAction
+from dynafast.protocol import Op
 
 REST_NS = 2_000_000_000  # how long a record is left alone after it was found, and after it changed
-ROUND_KEYS_MAX = 1024  # in one collection
 ROUND_BYTES_MAX = 256 * 1024  # the approximate limit on the bytes of all keys in one collection
 WAITING_MAX = 8192  # records waiting for a collection; others are offered again later
 LOOK_NS = 200_000_000  # between two attempts to begin a collection
@@ -68,19 +66,6 @@ OBJECTIONS = {
     HOLDS_HINT: "keeps a hint",
     HOLDS_BUSY: "has a request in flight",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class KeyAction:
-    """What GC does to one key: delete its record (*actors* is None), or drop the context entries of *actors*."""
-
-    key: bytes
-    digest: int
-    actors: tuple[int, ...] | None
-
-    def to_wire(self) -> list[object]:
-        """Return the list that travels in REAP."""
-        return [self.key, self.digest, None if self.actors is None else list(self.actors)]
 
 
 @dataclass(slots=True)
@@ -142,7 +127,11 @@ class KeyCollection(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.ROUND: self._handle_round, Op.REAP: self._handle_reap, Op.PREFETCH: self._handle_prefetch}
+        return (
+            messages.Round.served_by(self._handle_round)
+            | messages.Reap.served_by(self._handle_reap)
+            | messages.Prefetch.served_by(self._handle_prefetch)
+        )
 
     @property
     def waiting(self) -> int:
@@ -221,9 +210,8 @@ class KeyCollection(BackgroundTask):
         others = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
         asked = [peer for peer in others if keys and cluster.knows(peer, Op.PREFETCH)]
         self._prefetching = True
-        runner.ask_all(
-            Op.PREFETCH, {peer: [keys] for peer in asked}, RESPONSE_MS, lambda _: runner.prefetch(keys, begin)
-        )
+        requests = dict.fromkeys(asked, messages.Prefetch(keys))
+        runner.ask_all(requests, RESPONSE_MS, lambda _: runner.prefetch(keys, begin))
 
     def _begin(self, now_ns: int) -> None:
         """Begin a collection of the records that have rested long enough, if every member can be asked."""
@@ -291,21 +279,16 @@ class KeyCollection(BackgroundTask):
     def _ask(self, this: _Collection) -> None:
         """Ask the other members, now that this node's GC epoch and records are on disk."""
         this.asked_ns = self.runner.now_ns
-        request = {
-            "round": this.number,
-            "view": this.view,
-            "keys": [[item.key, item.digest] for item in this.items],
-        }
-        requests = {self.cluster.peers[id]: [request] for id in this.members[1:]}
-        self.runner.ask_all(Op.ROUND, requests, RESPONSE_MS, partial(self._heard, this), until_error=True)
+        keys = [(item.key, item.digest) for item in this.items]
+        request = messages.Round({"round": this.number, "view": this.view, "keys": keys})
+        requests = {self.cluster.peers[id]: request for id in this.members[1:]}
+        self.runner.ask_all(requests, RESPONSE_MS, partial(self._heard, this), until_error=True)
 
-    def _heard(self, this: _Collection, responses: Responses) -> None:
+    def _heard(self, this: _Collection, responses: Responses[bytes]) -> None:
         for error in responses.errors.values():
             epochs.catch_up(self.cluster, error)
         if responses.problem is not None:
             self._fail(responses.problem)
-        elif not all(isinstance(it, bytes) and len(it) == len(this.items) for it in responses.results.values()):
-            self._fail("a member has sent a malformed response")
         else:
             this.responses |= {peer.id: verdicts for peer, verdicts in responses.results.items()}
             self._decide(this)
@@ -383,12 +366,11 @@ class KeyCollection(BackgroundTask):
                 this.unreaped.discard(id)
             else:
                 this.asked.add(id)
-                fields = [{"keys": [item.to_wire() for item in items]}]
-                self.runner.call(cluster.peers[id], Op.REAP, fields, RESPONSE_MS, self._done(this, id))
+                self.runner.call(cluster.peers[id], messages.Reap({"keys": items}), RESPONSE_MS, self._done(this, id))
         self._finish(this)
 
-    def _done(self, this: _Collection, id: bytes) -> Callable[[Any, DynafastError | None], None]:
-        def done(_result: Any, error: DynafastError | None) -> None:
+    def _done(self, this: _Collection, id: bytes) -> Respond[None]:
+        def done(_result: None, error: DynafastError | None) -> None:
             this.asked.discard(id)
             if error is None:
                 this.unreaped.discard(id)
@@ -412,24 +394,21 @@ class KeyCollection(BackgroundTask):
     def _judge(self, key: bytes, digest: int, busy: set[bytes]) -> int:
         return HOLDS_BUSY if key in busy else self.cluster.replica.gc.compare(key, digest)
 
-    def _handle_prefetch(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        keys = fields[0]
-        if not isinstance(keys, list) or len(keys) > ROUND_KEYS_MAX or not all(map(_is_object_key, keys)):
-            raise PeerProtocolError(f"a PREFETCH lists up to {ROUND_KEYS_MAX} object keys")
+    def _handle_prefetch(self, connection: Connection, id: int, request: messages.Prefetch) -> None:
         self._pause()  # another node is about to lead
-        self.runner.prefetch(keys, lambda: connection.reply(id, None))
+        self.runner.prefetch(request.keys, lambda: connection.reply(id, None))
 
-    def _handle_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _handle_round(self, connection: Connection, id: int, request: messages.Round) -> None:
         cluster, runner = self.cluster, self.runner
-        number, view, keys = _read_round(fields[0])
-        epochs.enter(cluster, number, view)
+        fields = request.request
+        epochs.enter(cluster, fields["round"], fields["view"])
         busy = runner.requests.busy_keys()
-        response = bytes(self._judge(key, digest, busy) for key, digest in keys)
+        response = bytes(self._judge(key, digest, busy) for key, digest in fields["keys"])
         self._pause()  # another node leads now
-        runner.after_sync(lambda: connection.reply(id, response))
+        runner.after_sync(lambda: request.reply(connection, id, response))
 
-    def _handle_reap(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        self._apply_reap(_read_reap(fields[0]))
+    def _handle_reap(self, connection: Connection, id: int, request: messages.Reap) -> None:
+        self._apply_reap(request.request["keys"])
         self.runner.after_sync(lambda: connection.reply(id, None))
 
     def _apply_reap(self, items: list[KeyAction]) -> None:
@@ -449,39 +428,4 @@ class KeyCollection(BackgroundTask):
         for id, items in sorted(news.items()):
             peer = self.cluster.peers.get(id)
             if peer is not None and peer.usable:
-                fields = [{"keys": [item.to_wire() for item in items.values()]}]
-                self.runner.call(peer, Op.REAP, fields, RESPONSE_MS)
-
-
-def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
-    """Return the epoch, the view, and the keys with their digests that a ROUND carries. Raises PeerProtocolError."""
-    if not isinstance(request, dict):
-        raise PeerProtocolError("a ROUND must carry a map")
-    number, view, rows = request.get("round"), request.get("view"), request.get("keys")
-    if not is_uint(number) or number >= 2**63 or not is_uint(view) or not isinstance(rows, list):
-        raise PeerProtocolError("a ROUND must carry its number, the hash of the view, and keys")
-    if len(rows) > ROUND_KEYS_MAX or not all(isinstance(row, list) and len(row) == 2 for row in rows):
-        raise PeerProtocolError(f"a ROUND lists up to {ROUND_KEYS_MAX} [key, digest]")
-    if not all(_is_object_key(key) and is_uint(digest) for key, digest in rows):
-        raise PeerProtocolError("a ROUND lists [key, digest]")
-    return number, view, [(key, digest) for key, digest in rows]
-
-
-def _read_reap(request: object) -> list[KeyAction]:
-    """Return the items of a REAP. Raises PeerProtocolError."""
-    rows = request.get("keys") if isinstance(request, dict) else None
-    if not isinstance(rows, list) or len(rows) > ROUND_KEYS_MAX:
-        raise PeerProtocolError(f"a REAP must carry a map with up to {ROUND_KEYS_MAX} keys")
-    items: list[KeyAction] = []
-    for row in rows:
-        if not (isinstance(row, list) and len(row) == 3 and _is_object_key(row[0]) and is_uint(row[1])):
-            raise PeerProtocolError("a REAP lists [key, digest, actors]")
-        actors = row[2]
-        if actors is not None and not (isinstance(actors, list) and all(map(is_uint, actors))):
-            raise PeerProtocolError("the actors of a REAP are a list of integers, or null")
-        items.append(KeyAction(row[0], row[1], None if actors is None else tuple(actors)))
-    return items
-
-
-def _is_object_key(key: object) -> bool:
-    return isinstance(key, bytes) and 8 < len(key) <= 8 + KEY_MAX
+                self.runner.call(peer, messages.Reap({"keys": list(items.values())}), RESPONSE_MS)

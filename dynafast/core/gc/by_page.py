@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
+from dynafast import messages
 from dynafast._ext.data import reaping
 from dynafast._ext.data.gc import HOLDS_SAME
 from dynafast._ext.request.triage import GarbagePage, PageQueue
@@ -36,7 +37,7 @@ from dynafast.core.gc.barrier import Barrier, Barriers
 from dynafast.core.gc.by_key import OBJECTIONS, KeyCollection
 from dynafast.core.gc.page_steps import WINDOW_PAGES, PageSteps, route
 from dynafast.errors import BadRequestError
-from dynafast.protocol import Op, is_uint
+from dynafast.protocol import Op
 
 QUEUE_BYTES = 24 << 20  # about 100,000 short keys
 RETRY_NS = 1_000_000_000
@@ -112,7 +113,7 @@ class PageCollection(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return self._steps.serve({Op.GC_VERIFY: self._verify, Op.GC_REAP: self._reap})
+        return self._steps.serve(messages.GcVerify, self._verify) | self._steps.serve(messages.GcReap, self._reap)
 
     def changed(self, partitions: set[int]) -> None:
         """See `Component`."""
@@ -193,20 +194,18 @@ class PageCollection(BackgroundTask):
             self._verifying += 1
             verified = _Verified(page, sorted(page.digests), epochs.view_hash(self.cluster))
             shares = page.shares(verified.keys, self.cluster.replica)
-            requests = {peer: [keys, page.pack(keys), verified.view] for peer, keys in shares.items()}
-            self._steps.ask(Op.GC_VERIFY, requests, partial(self._take_verdicts, verified, shares))
+            requests = {peer: messages.GcVerify(keys, page.pack(keys), verified.view) for peer, keys in shares.items()}
+            self._steps.ask(requests, partial(self._take_verdicts, verified, shares))
 
-    def _take_verdicts(self, verified: _Verified, shares: dict[Peer, list[bytes]], responses: Responses) -> None:
+    def _take_verdicts(
+        self, verified: _Verified, shares: dict[Peer, list[bytes]], responses: Responses[messages.Verdicts]
+    ) -> None:
         self._verifying -= 1
         self._failure, self._objection = responses.problem, None
         disputed: set[bytes] = set()
-        for peer, result in responses.results.items():
-            match result:
-                case [int(epoch), int(mark), bytes(verdicts)] if len(verdicts) == len(shares[peer]):
-                    verified.witnesses.append(_Witness(peer.id, epoch, mark))
-                    disputed.update(self._disputed(peer, shares[peer], verdicts))
-                case _:
-                    self._failure = f"{peer.name} has sent a malformed response"
+        for peer, (epoch, mark, verdicts) in responses.results.items():
+            verified.witnesses.append(_Witness(peer.id, epoch, mark))
+            disputed.update(self._disputed(peer, shares[peer], verdicts))
         if self._failure is not None:
             self._verify_ns = self.runner.now_ns + RETRY_NS
             self.queue.ready.append(verified.page)
@@ -268,16 +267,16 @@ class PageCollection(BackgroundTask):
         reap, members = self._reaps[slot], self.cluster.view.peers
         reap.retry_ns = None
         requests = {
-            peer: [keys, reap.page.pack(keys), slot]
+            peer: messages.GcReap(keys, reap.page.pack(keys), slot)
             for peer, keys in reap.unconfirmed.items()
             if peer in members and self._knows_pages(peer)
         }
         if requests:
-            self._steps.ask(Op.GC_REAP, requests, partial(self._take_confirmations, slot))
+            self._steps.ask(requests, partial(self._take_confirmations, slot))
         else:
             self.queue.release(self._reaps.pop(slot).page)
 
-    def _take_confirmations(self, slot: int, responses: Responses) -> None:
+    def _take_confirmations(self, slot: int, responses: Responses[None]) -> None:
         if responses.errors:
             reap = self._reaps[slot]
             reap.unconfirmed = {peer: reap.unconfirmed[peer] for peer in responses.errors}
@@ -288,16 +287,16 @@ class PageCollection(BackgroundTask):
 
     # ---- the replicas
 
-    def _verify(self, _leader: bytes, keys: list[bytes], digests: bytes, view: int) -> list[object]:
-        epochs.check_view(self.cluster, view)
+    def _verify(self, _leader: bytes, request: messages.GcVerify) -> messages.Verdicts:
+        epochs.check_view(self.cluster, request.view)
         replica = self.cluster.replica
-        return [replica.epoch, self._barriers.mark(), reaping.verify(replica, keys, digests)]
+        return replica.epoch, self._barriers.mark(), reaping.verify(replica, request.keys, request.digests)
 
-    def _reap(self, leader: bytes, keys: list[bytes], digests: bytes, slot: int) -> None:
-        if not (is_uint(slot) and slot < WINDOW_PAGES):
+    def _reap(self, leader: bytes, request: messages.GcReap) -> None:
+        if request.slot >= WINDOW_PAGES:
             raise BadRequestError(f"the slot of a GC_REAP must be below {WINDOW_PAGES}")
-        if reaped := reaping.reap(self.cluster.replica.trees, keys, digests):
-            self._memory.add((leader, slot), reaped)
+        if reaped := reaping.reap(self.cluster.replica.trees, request.keys, request.digests):
+            self._memory.add((leader, request.slot), reaped)
             self._backlog.note_reaped(list(reaped))
             self.runner.trace("round.reaped", keys=len(reaped))
 

@@ -75,7 +75,7 @@ def verifiers(cluster: ClusterState, partition: int) -> list[Peer]:
     return list(dict.fromkeys([*cluster.view.holders[partition], *targets]))
 
 
-def check_view(cluster: ClusterState, view: int) -> None:
+def check_view(cluster: ClusterState, view: object) -> None:
     """Raise RefusedError unless this node's `view_hash` equals the leader's *view*."""
     if view != view_hash(cluster):
         raise RefusedError(f"{cluster.own.name} has a different view of the members or seats", code="view-differs")

@@ -5,26 +5,27 @@ steps through the same code. `Admission` decides when they run.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from dynafast._ext.request.triage import PAGE_KEYS, is_page_of_keys
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
 from dynafast.core.background.responses import Respond, Responses
-from dynafast.core.background.runner import BackgroundRunner, Component, Ops
+from dynafast.core.background.runner import BackgroundRunner, Component, Handler
 from dynafast.core.background.sizing import PieceSizer
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
+from dynafast.messages import PageStep, R
 from dynafast.protocol import Op
 
 TIMEOUT_MS = 3_000
 WINDOW_PAGES = 4  # pages that a leader has in flight in each phase
 WAITING_MAX = 512  # if this many steps wait, further ones from peers are refused
 
-Step = Callable[..., object]  # gets the id of the leader and the fields of the request, and returns the result
+_Step = TypeVar("_Step", bound=PageStep[Any])
 
 
 def route(peers: Iterable[Peer]) -> tuple[Peer, ...]:
@@ -37,28 +38,28 @@ class PageSteps(Component):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._steps: dict[Op, Step] = {}
+        self._steps: dict[Op, Callable[[bytes, Any], Any]] = {}
         self._sizers: dict[Op, PieceSizer] = {}
         self._waiting: deque[tuple[list[bytes], Piece]] = deque()  # the first one is about to run
 
-    def serve(self, steps: dict[Op, Step]) -> Ops:
-        """Register the steps of a task, and return the handlers for its `ops`."""
-        self._steps |= steps
-        self._sizers |= {op: self.runner.admission.sizer(PAGE_KEYS) for op in steps}
-        return {op: partial(self._handle, op) for op in steps}
+    def serve(self, kind: type[_Step], step: Callable[[bytes, _Step], object]) -> dict[Op, Handler]:
+        """Return the entry for a task's `ops`. *step* gets the leader's id and the request, and returns the result."""
+        self._steps[kind.op] = step
+        self._sizers[kind.op] = self.runner.admission.sizer(PAGE_KEYS)
+        return kind.served_by(self._handle)
 
     def page_keys(self, *ops: Op) -> int:
         """Return how many keys a page should have to take these steps, judging by what they cost at this node."""
         return min(self._sizers[op].size for op in ops)
 
-    def ask(self, op: Op, requests: dict[Peer, list[Any]], done: Callable[[Responses], None]) -> None:
-        """Have some replicas take a step, each with its own fields. They respond after an fsync."""
+    def ask(self, requests: Mapping[Peer, PageStep[R]], done: Callable[[Responses[R]], None]) -> None:
+        """Have some replicas take a step, each with its own request. They respond after an fsync."""
         me = self.cluster.me
 
-        def own(respond: Respond) -> None:
-            self.run(requests[me][0], partial(self._take, op, me.id, requests[me], respond))
+        def own(respond: Respond[R]) -> None:
+            self.run(requests[me].keys, partial(self._take, me.id, requests[me], respond))
 
-        self.runner.ask_all(op, requests, TIMEOUT_MS, done, own=own)
+        self.runner.ask_all(requests, TIMEOUT_MS, done, own=own)
 
     def run(self, keys: list[bytes], piece: Piece) -> None:
         """Run *piece* in a gap between requests. On a slow disk, threads load the records of *keys* first."""
@@ -81,29 +82,29 @@ class PageSteps(Component):
             if self._waiting:
                 self._schedule()
 
-    def _handle(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
-        def respond(result: Any, error: DynafastError | None) -> None:
+    def _handle(self, connection: Connection, id: int, request: PageStep[Any]) -> None:
+        def respond(result: object, error: DynafastError | None) -> None:
             if isinstance(error, RequestError):
                 connection.fail(id, error.code, str(error), error.details)
             else:
                 connection.reply(id, result)
 
-        if not is_page_of_keys(fields[0]):
-            raise BadRequestError(f"{op.name} must begin with a page of ascending object keys")
+        if not is_page_of_keys(request.keys):
+            raise BadRequestError(f"{request.op.name} must begin with a page of ascending object keys")
         if len(self._waiting) >= WAITING_MAX:
             raise RefusedError("this node's queue of garbage collection is full", code="overloaded")
-        self.run(fields[0], partial(self._take, op, connection.peer, fields, respond))
+        self.run(request.keys, partial(self._take, connection.peer, request, respond))
 
-    def _take(self, op: Op, leader: bytes, fields: list[Any], respond: Respond) -> None:
-        self._sizers[op].begin()
+    def _take(self, leader: bytes, request: PageStep[R], respond: Respond[R]) -> None:
+        self._sizers[request.op].begin()
         try:
-            result = self._steps[op](leader, *fields)
+            result = self._steps[request.op](leader, request)
         except RequestError as error:
             respond(None, error)
         except StoreError as error:
             respond(None, self.cluster.refusal(error))
         except (OverflowError, TypeError, ValueError) as error:  # the compiled functions check their arguments
-            respond(None, BadRequestError(f"malformed {op.name}: {error}"))
+            respond(None, BadRequestError(f"malformed {request.op.name}: {error}"))
         else:
-            self._sizers[op].end(len(fields[0]))
+            self._sizers[request.op].end(len(request.keys))
             self.runner.when_synced(partial(respond, result, None))

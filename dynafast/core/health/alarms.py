@@ -156,7 +156,6 @@ class Alarms(BackgroundTask):
             return
 
 
-def told_sentences(told: object) -> list[str]:
+def told_sentences(told: list[str]) -> list[str]:
     """Return the alarms in a peer's response to a heartbeat, without any that break the limits above."""
-    sentences = told if isinstance(told, list) else []
-    return [text for text in sentences[:TOLD_MAX] if isinstance(text, str) and len(text) <= TOLD_SIZE]
+    return [text for text in told[:TOLD_MAX] if len(text) <= TOLD_SIZE]

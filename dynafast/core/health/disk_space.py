@@ -1,17 +1,14 @@
 """The field ``disk`` of heartbeats and of STATUS: how much space a node has."""
 
-from dynafast.protocol import is_uint
+from dynafast.messages import DiskReport
 from dynafast.storage.interface import Space
 
 
-def space_to_wire(space: Space | None) -> dict[str, int] | None:
+def space_to_wire(space: Space | None) -> DiskReport | None:
     """Return the field ``disk`` of heartbeats and of STATUS."""
-    return None if space is None else space._asdict()
+    return None if space is None else DiskReport(size=space.size, free=space.free, spare=space.spare)
 
 
-def space_from_wire(disk: object) -> Space | None:
-    """Return the space in such a field; None if it is malformed, or missing as in earlier releases."""
-    match disk:
-        case {"size": size, "free": free, "spare": spare} if is_uint(size) and is_uint(free) and is_uint(spare):
-            return Space(size, free, spare)
-    return None
+def space_from_wire(disk: DiskReport | None) -> Space | None:
+    """Return the space in such a field."""
+    return None if disk is None else Space(**disk)

@@ -9,11 +9,10 @@ and after a pause. It ends once every member has said that it is settled, in res
 the last reason for doubt was gone. Earlier responses do not count, because hints can move to a node that has responded.
 """
 
-from typing import Any
-
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
+from dynafast.messages import Heartbeat
 
 # Each tick renews certainty for so long. An idle node ticks more often, and peers take longer to suspect a frozen one.
 LEASE_NS = 550_000_000
@@ -36,7 +35,7 @@ class Doubt(BackgroundTask):
         """Whether this node reaches every member, and holds no hints."""
         return not self.cluster.replica.hints.pending and all(peer.usable for peer in self.cluster.view.peers)
 
-    def hear(self, peer: Peer, response: dict[str, Any], requested_ns: int) -> None:
+    def hear(self, peer: Peer, response: Heartbeat, requested_ns: int) -> None:
         """Take the response to a heartbeat. Nodes of earlier releases never say that they are settled."""
         if response.get("settled") is not True:
             self._unsettled.add(peer)

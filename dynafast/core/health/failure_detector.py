@@ -18,8 +18,9 @@ A suspected peer gets no requests of clients. Suspicion moves no seats, and othe
 """
 
 from collections import deque
-from typing import Any
+from typing import cast
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
@@ -34,7 +35,6 @@ from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import DynafastError, NotReachedError
 from dynafast.limits import SUSPICION_MAX_MS
-from dynafast.protocol import Op, is_uint
 
 PATIENCE_MIN_NS = 600_000_000
 PATIENCE_MAX_NS = SUSPICION_MAX_MS * 1_000_000
@@ -100,7 +100,7 @@ class FailureDetector(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.PING: self._ping}
+        return messages.Ping.served_by(self._ping)
 
     def dialled(self, connection: Connection) -> None:
         """A connection to a peer was opened. The peer should respond to the hello soon."""
@@ -213,27 +213,27 @@ class FailureDetector(BackgroundTask):
         watch.waits = watch.owes = True
         requested_ns = now_ns  # `sent_ns` moves if this node is paused
 
-        def done(result: Any, error: DynafastError | None) -> None:
+        def done(result: messages.Heartbeat | None, error: DynafastError | None) -> None:
             watch.waits = False
             watch.owes = isinstance(error, NotReachedError)
             was_congested, watch.congested = watch.congested, False
-            if self._watches.get(watch.peer.id) is not watch or error is not None or not isinstance(result, dict):
+            if self._watches.get(watch.peer.id) is not watch or result is None:
                 return
             now_ns = self.runner.now_ns
             if not was_congested:
                 watch.record_response(now_ns - watch.sent_ns)
             flow = self.runner.progress.flows[watch.peer.id]
-            flow.echoed_ns, flow.pauses_gc = requested_ns, result.get("pause_gc") is True
-            watch.stalled = is_uint(stalled := result.get("stalled_ms")) and stalled * 1_000_000 > STALL_NS
-            keys, size, sequence = (
-                number if is_uint(number := result.get(name)) else None for name in ("keys", "bytes", "sequence")
-            )
-            warnings, space = told_sentences(result.get("warnings")), space_from_wire(result.get("disk"))
+            flow.echoed_ns = requested_ns
+            flow.pauses_gc = result.get("pause_gc", False)
+            watch.stalled = result.get("stalled_ms", 0) * 1_000_000 > STALL_NS
+            usage = result.get("keys"), result.get("bytes"), result.get("sequence")
+            warnings = told_sentences(result.get("warnings", []))
+            space = space_from_wire(result.get("disk"))
             monitor = self.runner.component(HealthMonitor)
             monitor.hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
             reached_hosts = monitor.hosts_reached_by(watch.peer)
-            self.cluster.hear(watch.peer.id, Report(keys, size, sequence, warnings, space, reached_hosts))
-            watch.peer.full = result.get("full") is True
+            self.cluster.hear(watch.peer.id, Report(*usage, warnings, space, reached_hosts))
+            watch.peer.full = result.get("full", False)
             self.runner.component(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.component(Doubt).hear(watch.peer, result, requested_ns)
             self.runner.component(HintReports).hear(watch.peer, result, requested_ns)
@@ -241,12 +241,12 @@ class FailureDetector(BackgroundTask):
                 self.runner.component(RegionLag).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
-        self.runner.call(watch.peer, Op.PING, [], RESPONSE_MS, done)
+        self.runner.call(watch.peer, messages.Ping(), RESPONSE_MS, done)
 
-    def _ping(self, connection: Connection, id: int, _fields: list[Any]) -> None:
+    def _ping(self, connection: Connection, id: int, request: messages.Ping) -> None:
         """Respond to a heartbeat with the size of this node's store. Peers also get what their components need."""
         keys, size = self.cluster.store.usage()
-        response: dict[str, object] = {"keys": keys, "bytes": size}
+        response: messages.Heartbeat = {"keys": keys, "bytes": size}
         if connection.role == "peer":
             if self._stalled_since_ns == 0 and self.runner.requests.sync_wanted:
                 self._stalled_since_ns = self.runner.now_ns
@@ -260,8 +260,8 @@ class FailureDetector(BackgroundTask):
                 "full": self.runner.component(Alarms).unwritable,
                 "health": self.runner.component(HealthMonitor).report(),
                 "settled": self.runner.component(Doubt).is_settled(),
-                **self.runner.component(Timekeeper).report(to_peer=True),
             }
+            response |= cast(messages.Heartbeat, self.runner.component(Timekeeper).report(to_peer=True))
             if not response["settled"]:
                 response["hinted"] = sorted(self.cluster.replica.hints.pending)
             if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
@@ -271,7 +271,7 @@ class FailureDetector(BackgroundTask):
         else:
             trips_ns = [self.round_trip_ns(peer) for peer in self.cluster.view.peers if peer.usable]
             response["trip_ms"] = max(trips_ns, default=0) // 1_000_000
-        connection.reply(id, response)
+        request.reply(connection, id, response)
 
     def _synced(self) -> None:
         self._stalled_since_ns = 0

@@ -4,12 +4,10 @@ Such a hint is a write that this node has missed. While one may exist, this node
 (`dynafast.core.requests.home_handover`).
 """
 
-from typing import Any
-
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, Component
-from dynafast.core.cluster.entries import is_node_id
 from dynafast.core.cluster.state import ClusterState
+from dynafast.messages import Heartbeat
 
 NEVER_NS = -1
 
@@ -23,7 +21,7 @@ class HintReports(Component):
         self._clear_ns: dict[Peer, int] = {}  # peer -> when the last heartbeat that found no such hints was sent
         self._hinted_ns = 0  # the last time at which a peer may still have had such hints
 
-    def hear(self, peer: Peer, response: dict[str, Any], requested_ns: int) -> None:
+    def hear(self, peer: Peer, response: Heartbeat, requested_ns: int) -> None:
         """Take the response to a heartbeat. Remote peers keep only the writes of their own regions."""
         if peer.remote:
             return
@@ -42,11 +40,11 @@ class HintReports(Component):
         oldest_ns = min((self._clear_ns.get(peer, NEVER_NS) for peer in peers), default=self.runner.now_ns)
         return oldest_ns if oldest_ns >= self._hinted_ns else NEVER_NS
 
-    def _may_hold_hints(self, response: dict[str, Any]) -> bool:
+    def _may_hold_hints(self, response: Heartbeat) -> bool:
         if response.get("settled") is True:
             return False
         targets = response.get("hinted")
-        if not isinstance(targets, list) or not all(map(is_node_id, targets)):
+        if targets is None:
             return True  # earlier releases do not list them
         # Hints for a former member are about to become hints for the present replicas.
         return self.cluster.own.id in targets or not all(map(self.cluster.membership.is_member, targets))

@@ -13,17 +13,17 @@ A node is judged only within its region. Trouble on the links between regions is
 from collections import Counter
 from collections.abc import Iterator
 from enum import Enum
-from typing import Any, NamedTuple
 
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast.address import Address, host_of, is_loopback
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
-from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.health.outliers import Outliers
-from dynafast.protocol import Status, is_uint
+from dynafast.messages import HealthReport
+from dynafast.protocol import Status
 
 CHECK_NS = 500_000_000
 LASTING_NS = 2_000_000_000  # a node steps down once a fault has lasted this long
@@ -40,15 +40,6 @@ class Fault(Enum):
     PARTLY_CUT_OFF = "this node reaches fewer hosts than its peers do: check its network"
     CLOCK_AHEAD = "the saved time of this node is in the future"
     SLOW = "this node responds much more slowly than its peers: check its CPU and its network"
-
-
-class _HealthReport(NamedTuple):
-    """What a peer's last heartbeat has said: see `HealthMonitor.report`."""
-
-    hosts: int
-    slow: frozenset[bytes]
-    ports: dict[str, int]
-    redis_hosts: dict[str, str]
 
 
 class HealthMonitor(BackgroundTask):
@@ -72,21 +63,22 @@ class HealthMonitor(BackgroundTask):
         self.reached_hosts = self.reached_local_hosts = 1
         self.outliers = Outliers()
         self.redis_hosts: dict[str, str] = {}
-        self._reports: dict[bytes, _HealthReport] = {}
+        self._reports: dict[bytes, HealthReport] = {}
         self._check_ns = self._return_ns = 0
         self._faulty_since_ns: int | None = None
         self._relay_until_ns: int | None = None
 
     # ---- what peers exchange in responses to heartbeats
 
-    def report(self) -> list[object]:
+    def report(self) -> HealthReport:
         """Return this node's reached hosts, slow peers, ports for Redis clients, time as busy, and `redis_hosts`."""
         requests = self.runner.requests
         serves = self.cluster.own.status is Status.UP and not (requests.starting or requests.draining)
         ports = {}
         if serves and not (self.stepped_down or self.redis_is_closed):
             ports = {name: port for name, port in self.redis_ports().items() if self._can_peers_name(name)}
-        return [self.reached_hosts, list(self.outliers.slow), ports, self.runner.admission.busy_ns, self.redis_hosts]
+        busy_ns = self.runner.admission.busy_ns
+        return HealthReport(self.reached_hosts, list(self.outliers.slow), ports, busy_ns, self.redis_hosts)
 
     def _can_peers_name(self, setting: str) -> bool:
         """Whether the clients of other nodes could reach a port. On loopback they can only if the nodes are too."""
@@ -95,18 +87,14 @@ class HealthMonitor(BackgroundTask):
             return True
         return bool(host) and (not is_loopback(host) or is_loopback(host_of(self.cluster.own.address)))
 
-    def hear(self, peer: Peer, report: Any, took_ns: int) -> None:
+    def hear(self, peer: Peer, report: HealthReport | None, took_ns: int) -> None:
         """Take in the `report` of a peer, and the round-trip time of its heartbeat. Earlier releases send no report."""
-        tells_load = isinstance(report, list) and len(report) > 3 and is_uint(report[3])
         if not peer.remote:
-            self.outliers.record(peer.id, took_ns, report[3] if tells_load else 0)
-        match report:
-            case [int(hosts), list(slow), dict(ports), *later] if all(map(is_uint, ports.values())):
-                told = later[1] if len(later) > 1 and isinstance(later[1], dict) else {}
-                redis_hosts = {name: host for name, host in told.items() if isinstance(host, str)}
-                self._reports[peer.id] = _HealthReport(hosts, frozenset(filter(is_node_id, slow)), ports, redis_hosts)
-            case _:
-                self._reports.pop(peer.id, None)
+            self.outliers.record(peer.id, took_ns, 0 if report is None else report.busy_ns)
+        if report is None:
+            self._reports.pop(peer.id, None)
+        else:
+            self._reports[peer.id] = report
 
     def hosts_reached_by(self, peer: Peer) -> int:
         """Return how many hosts a peer has said that it reaches. One that has not said so counts only its own."""
@@ -138,7 +126,7 @@ class HealthMonitor(BackgroundTask):
     def _is_usable(self, id: bytes) -> bool:
         return id in self.cluster.peers and self.cluster.peers[id].usable
 
-    def _local_reports(self) -> dict[bytes, _HealthReport]:
+    def _local_reports(self) -> dict[bytes, HealthReport]:
         peers = self.cluster.peers
         return {id: report for id, report in self._reports.items() if not peers[id].remote}
 
@@ -166,7 +154,7 @@ class HealthMonitor(BackgroundTask):
     def _count_votes(self, members: list[Entry]) -> set[bytes]:
         votes = Counter(self.outliers.slow.keys())
         for report in self._reports.values():
-            votes.update(report.slow)
+            votes.update(set(report.slow))
         voters = [entry for entry in members if entry.id in self._reports or entry.id == self.cluster.own.id]
         return {
             entry.id

@@ -14,14 +14,15 @@ restart does not reset their lag, and a new node begins with what its peers know
 """
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from dynafast._ext.codec import dumps, loads
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
-from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.arrivals import NEVER_NS, Arrivals, Evidence
+from dynafast.messages import Heartbeat
 from dynafast.protocol import Status, is_uint
 from dynafast.storage.interface import Batch, Family
 
@@ -97,11 +98,9 @@ class RegionLag(BackgroundTask):
             ages["regions"] = [self._age_ms(self._region_complete_ns(region)) for region in range(len(self._known_ns))]
         return ages
 
-    def hear(self, peer: Peer, response: dict[str, Any], requested_ns: int) -> None:
+    def hear(self, peer: Peer, response: Heartbeat, requested_ns: int) -> None:
         """Take the response of a peer to the heartbeat that was sent at *requested_ns*."""
         report = response["ages"]
-        if not isinstance(report, dict):
-            return
         ages = {name: age * MS for name, age in report.items() if is_uint(age)}
         if "lag" in ages:
             self._told_ns[peer] = requested_ns - ages["lag"]
@@ -111,7 +110,7 @@ class RegionLag(BackgroundTask):
             self._inherit(report.get("regions"), requested_ns)
         for arrivals in self._arrivals.values():
             if (evidence := arrivals.members.get(peer)) is not None:
-                if self._is_drained(peer, response.get("hinted", [])):
+                if self._is_drained(peer, response.get("hinted", [] if response.get("settled") else None)):
                     evidence.drained_ns = requested_ns
                 self._take_ages(peer, evidence, ages, requested_ns)
                 arrivals.update(self.cluster.facts.write_quorum, self.runner.now_ns)
@@ -139,9 +138,9 @@ class RegionLag(BackgroundTask):
     def _has_hints(self, peer: Peer) -> bool:
         return self._concerns_region(peer, list(self.cluster.replica.hints.pending))
 
-    def _is_drained(self, peer: Peer, hinted: object) -> bool:
+    def _is_drained(self, peer: Peer, hinted: list[bytes] | None) -> bool:
         """Whether a peer with hints for the *hinted* nodes holds no write that a reachable replica beside it lacks."""
-        return isinstance(hinted, list) and all(map(is_node_id, hinted)) and not self._concerns_region(peer, hinted)
+        return hinted is not None and not self._concerns_region(peer, hinted)
 
     def _concerns_region(self, peer: Peer, targets: list[bytes]) -> bool:
         """Whether hints for some *targets* may be on their way to a peer, or to a reachable node of its region.

@@ -11,13 +11,13 @@ of all writes, no fallback stands in for it, and it remains the home of its upda
 from dataclasses import dataclass
 from functools import partial
 
+from dynafast import messages
 from dynafast._ext.request.relay import leave_silent
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.failure_detector import FailureDetector
 from dynafast.errors import DynafastError
-from dynafast.protocol import Op
 
 ASK_MIN_NS = 10_000_000  # before the PING, or twice the peer's usual latency
 GRACE_MIN_NS = 50_000_000  # likewise, before the witness is asked
@@ -57,7 +57,7 @@ class Silence(BackgroundTask):
             if now_ns - peer.owed_ns < max(ASK_MIN_NS, late_ns) or not self._may_skip(peer):
                 return
             check = _Check(peer.owed_ns, now_ns, now_ns + max(GRACE_MIN_NS, late_ns))
-            self.runner.call(peer, Op.PING, [], PING_MS, fixed=True)
+            self.runner.call(peer, messages.Ping(), PING_MS, fixed=True)
         self._checks[peer] = check
         if now_ns >= check.witness_ns:
             self._ask_witness(peer, check, now_ns)
@@ -73,7 +73,7 @@ class Silence(BackgroundTask):
         if others:
             check.witness = max(others, key=lambda other: (other is not check.witness, other.heard_ns))
             done = partial(self._hear, peer, check, now_ns)
-            self.runner.call(check.witness, Op.PING, [], PING_MS, done, fixed=True)
+            self.runner.call(check.witness, messages.Ping(), PING_MS, done, fixed=True)
 
     def _hear(self, peer: Peer, check: _Check, asked_ns: int, _result: object, error: DynafastError | None) -> None:
         now_ns = self.runner.now_ns

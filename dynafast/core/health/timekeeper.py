@@ -20,7 +20,6 @@ A report takes time to arrive, so it can only understate a clock. Following repo
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
 from dynafast._ext.request.view import Peer
@@ -28,7 +27,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import StoreError
-from dynafast.protocol import is_uint
+from dynafast.messages import ClockReport, TimeReport
 
 MS = 1_000_000
 VOTE_NS = 250 * MS  # between two counts of the votes
@@ -106,44 +105,45 @@ class Timekeeper(BackgroundTask):
 
     # ---- what peers exchange
 
-    def report(self, *, to_peer: bool) -> dict[str, object]:
+    def report(self, *, to_peer: bool) -> TimeReport:
         """Return the fields about time in this node's HELLO, and in its responses to heartbeats."""
         self._check_gap()
         clock = self._clock
-        own = [clock.steady_ms, clock.system_ms, clock.verified, self.cluster.replica.epoch]
-        fields: dict[str, object] = {"time": 0 if clock.ahead else clock.now(), **({"clock": own} if to_peer else {})}
-        return fields | {"era": self.era} if self.era else fields
+        own = ClockReport(clock.steady_ms, clock.system_ms, clock.verified, self.cluster.replica.epoch)
+        fields = TimeReport(time=0 if clock.ahead else clock.now())
+        if to_peer:
+            fields["clock"] = own
+        if self.era:
+            fields["era"] = self.era
+        return fields
 
-    def hear(self, peer: Peer, fields: dict[Any, Any], requested_ns: int) -> None:
+    def hear(self, peer: Peer, fields: TimeReport, requested_ns: int) -> None:
         """Take in the `report` of a peer, which it has made at *requested_ns* or later."""
-        if is_uint(era := fields.get("era")) and self.era < era < 2**63:
+        if (era := fields.get("era", 0)) > self.era:
             with suppress(StoreError):  # the next heartbeat brings it again
                 identity.save_era(self.cluster.store, era)
                 self.era = era
         time = fields.get("time")
-        if not is_uint(time):
+        if time is None:
             return
-        match fields.get("clock"):
-            case [steady_ms, system_ms, bool(verified), epoch, *_] if all(map(is_uint, (steady_ms, system_ms, epoch))):
-                pass
-            case _:  # an earlier release, whose time follows its system clock
-                steady_ms, system_ms, verified, epoch = to_ms(time), 0, False, 0
-        if max(steady_ms, system_ms) >= TIME_MAX_MS:
+        # An earlier release sends no clock. Its time follows its system clock.
+        theirs = fields.get("clock") or ClockReport(to_ms(time), 0, False, 0)
+        if max(theirs.steady_ms, theirs.system_ms) >= TIME_MAX_MS:
             return
         clock, now_ns = self._clock, self.runner.now_ns
-        vote_ns = max(steady_ms, system_ms) * MS - now_ns
-        self._reports[peer.id] = _ClockReport(requested_ns, steady_ms * MS - now_ns, vote_ns, verified)
-        if verified:
+        vote_ns = max(theirs.steady_ms, theirs.system_ms) * MS - now_ns
+        self._reports[peer.id] = _ClockReport(requested_ns, theirs.steady_ms * MS - now_ns, vote_ns, theirs.verified)
+        if theirs.verified:
             self.unverified.discard(peer.id)
         else:
             self.unverified.add(peer.id)
         self._check_gap()
         if not clock.verified:
             self._count()
-        elif verified:
-            clock.step(steady_ms)
-        if verified and epoch < 2**63:
-            clock.known_epoch = max(clock.known_epoch, epoch)
+        elif theirs.verified:
+            clock.step(theirs.steady_ms)
+        if theirs.verified and theirs.epoch < 2**63:
+            clock.known_epoch = max(clock.known_epoch, theirs.epoch)
         clock.observe(time)
 
     # ---- the vote

@@ -8,18 +8,19 @@ quickly and begin with the digests, so that a change reaches all nodes of a smal
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
-from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, StoreError
-from dynafast.protocol import Op, Status
+from dynafast.messages import GossipMessage, GossipResponse, Map
+from dynafast.protocol import Status
 from dynafast.storage.interface import Batch
 
 PERIOD_NS = 1_000_000_000
@@ -40,10 +41,10 @@ class Gossip(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.GOSSIP: self._handle}
+        return messages.Gossip.served_by(self._handle)
 
-    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        response = self.receive(fields[0])
+    def _handle(self, connection: Connection, id: int, request: messages.Gossip) -> None:
+        response = self.receive(request.message)
         if response:
             connection.reply(id, response)
         else:  # a node that tells of a removal counts the peers that have it on disk
@@ -69,7 +70,7 @@ class Gossip(BackgroundTask):
                 else:
                     self._compare_hashes(peer)
 
-    def receive(self, message: object) -> dict[str, object]:
+    def receive(self, message: GossipMessage) -> GossipResponse:
         """Return the response to a peer's gossip message.
 
         For a hash, it says whether the hash matches. For digests, it says what differs. For entries, it is empty.
@@ -78,22 +79,22 @@ class Gossip(BackgroundTask):
             PeerProtocolError: the message is malformed.
             StoreError: the store has refused the entries. They count, but a restart will forget them.
         """
-        if not isinstance(message, dict):
-            raise PeerProtocolError("a gossip message must be a map")
         if "hash" in message:
             return {"same": message["hash"] == self.cluster.membership.hash}
         if "entries" in message:
             if not self._take(message["entries"]):
                 raise StoreError("the member entries could not be written")
             return {}
-        send, want = self.cluster.membership.compare(message.get("digests"), message.get("removed"))
+        if "digests" not in message:
+            raise PeerProtocolError("a gossip message must have a hash, entries or digests")
+        send, want = self.cluster.membership.compare(message["digests"], message.get("removed"))
         return {"entries": [entry.to_wire() for entry in send], "want": want}
 
-    def lacks(self, removals: object) -> bool:
-        """Return whether this node has not heard of all *removals* of a peer. Raises PeerProtocolError if malformed."""
-        return not _node_ids(removals) <= set(self.cluster.membership.removals())
+    def lacks(self, removals: list[bytes]) -> bool:
+        """Return whether this node has not heard of all *removals* of a peer."""
+        return not set(removals) <= set(self.cluster.membership.removals())
 
-    def check_heard(self, asker: bytes, removals: object) -> None:
+    def check_heard(self, asker: bytes, removals: list[bytes]) -> None:
         """Refuse a node that asks for a seat if it has missed a removal known here, and send it what it has missed.
 
         A removed node may still be running. The asker would count the seats of that node together with the seat that it
@@ -106,16 +107,15 @@ class Gossip(BackgroundTask):
 
         Raises:
             RefusedError: the asker has not heard of all removals.
-            PeerProtocolError: *removals* is malformed.
         """
-        heard = _node_ids(removals)
+        heard = set(removals)
         lacking = [self.cluster.membership.entries[id] for id in self.cluster.membership.removals() if id not in heard]
         if not lacking:
             return
         peer = self.cluster.peers.get(asker)
         if peer is not None:
             entries = [entry.to_wire() for entry in lacking]
-            self.runner.call(peer, Op.GOSSIP, [{"entries": entries}], RESPONSE_MS)
+            self.runner.call(peer, messages.Gossip({"entries": entries}), RESPONSE_MS)
         raise RefusedError(f"{lacking[0].name} was removed, and the caller does not know that yet", code="view-differs")
 
     def ask_everybody(self, done: Callable[[], None]) -> None:
@@ -143,55 +143,42 @@ class Gossip(BackgroundTask):
         """
         members = self.cluster.membership.entries
         peers = [peer for peer in self.cluster.linked_peers() if members[peer.id].member]
-        requests = {peer: [{"entries": [removed.to_wire()]}] for peer in peers}
+        requests = dict.fromkeys(peers, messages.Gossip({"entries": [removed.to_wire()]}))
 
-        def told(responses: Responses) -> None:
+        def told(responses: Responses[GossipResponse]) -> None:
             done(2 * (len(responses.results) + 1) > len(peers) + 1)
 
-        self.runner.ask_all(Op.GOSSIP, requests, TELL_MS, told)
+        self.runner.ask_all(requests, TELL_MS, told)
 
     def _compare_hashes(self, peer: Peer) -> None:
-        def done(result: Any, _error: DynafastError | None) -> None:
-            if isinstance(result, dict) and result.get("same") is True:
+        def done(result: GossipResponse | None, _error: DynafastError | None) -> None:
+            if result is not None and result.get("same"):
                 self.cluster.learn([])  # writes the entries that the store has refused so far
                 self.runner.component(Incarnations).heard()
             elif peer.link is not None:
                 self._exchange([peer])
 
         # Earlier releases take this for an empty delivery of entries. Their response lacks "same".
-        self.runner.call(peer, Op.GOSSIP, [{"hash": self.cluster.membership.hash, "entries": []}], RESPONSE_MS, done)
+        self.runner.call(
+            peer, messages.Gossip({"hash": self.cluster.membership.hash, "entries": []}), RESPONSE_MS, done
+        )
 
     def _exchange(self, peers: list[Peer], then: Callable[[], None] = lambda: None) -> None:
-        def heard(peer: Peer, result: Any, _error: DynafastError | None) -> None:
+        def heard(peer: Peer, result: GossipResponse | None, _error: DynafastError | None) -> None:
             self.runner.admission.absorb(partial(self._take_differences, peer, result))
 
         membership = self.cluster.membership
-        requests = {peer: [{"digests": membership.digests(), "removed": membership.removed_hash}] for peer in peers}
-        self.runner.ask_all(Op.GOSSIP, requests, RESPONSE_MS, lambda _responses: then(), heard=heard)
+        request = messages.Gossip({"digests": membership.digests(), "removed": membership.removed_hash})
+        self.runner.ask_all(dict.fromkeys(peers, request), RESPONSE_MS, lambda _responses: then(), heard=heard)
 
-    def _take_differences(self, peer: Peer, result: Any) -> None:
-        if not isinstance(result, dict):
+    def _take_differences(self, peer: Peer, result: GossipResponse | None) -> None:
+        if result is None:
             return  # a later exchange asks again
         self._take(result.get("entries", []))
         self.runner.component(Incarnations).heard()
-        want = result.get("want")
-        wanted = [
-            self.cluster.membership.entries[id].to_wire()
-            for id in (want if isinstance(want, list) else [])
-            if isinstance(id, bytes) and id in self.cluster.membership.entries
-        ]
-        if wanted:
-            self.runner.call(peer, Op.GOSSIP, [{"entries": wanted}], RESPONSE_MS)
+        known = self.cluster.membership.entries
+        if wanted := [known[id].to_wire() for id in result.get("want", []) if id in known]:
+            self.runner.call(peer, messages.Gossip({"entries": wanted}), RESPONSE_MS)
 
-    def _take(self, entries: object) -> bool:
-        if not isinstance(entries, list):
-            raise PeerProtocolError("gossip entries must be a list")
-        if not all(isinstance(fields, dict) for fields in entries):
-            raise PeerProtocolError("gossip entries must be maps")
+    def _take(self, entries: list[Map]) -> bool:
         return self.cluster.learn([Entry.from_wire(fields) for fields in entries])
-
-
-def _node_ids(message: object) -> set[bytes]:
-    if not isinstance(message, list) or not all(map(is_node_id, message)):
-        raise PeerProtocolError("removals must be a list of node ids")
-    return set(message)

@@ -20,13 +20,14 @@ May not: decide anything about data, or write except through `ClusterState`.
 
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, Start
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, RefusedError, StoreError
-from dynafast.protocol import Op, Status
+from dynafast.protocol import Status
 from dynafast.storage.interface import Batch
 
 TOLD_MAX = 1024  # versions of this node's entry that are remembered
@@ -115,7 +116,7 @@ class Incarnations(BackgroundTask):
 
         def tell() -> None:
             for peer in peers:
-                runner.call(peer, Op.GOSSIP, [{"entries": [cluster.published.to_wire()]}], RESPONSE_MS, told)
+                runner.call(peer, messages.Gossip({"entries": [cluster.published.to_wire()]}), RESPONSE_MS, told)
 
         runner.after_sync(tell)
 
@@ -235,7 +236,7 @@ class Incarnations(BackgroundTask):
                     if error is None:
                         self._copies[known.id] = (start.incarnation, True)
 
-            self.runner.call(peer, Op.PING, [], RESPONSE_MS, answered)
+            self.runner.call(peer, messages.Ping(), RESPONSE_MS, answered)
         raise RefusedError(f"an earlier start of {known.name} may still be running: try again", code="earlier-start")
 
     @staticmethod

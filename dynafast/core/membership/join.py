@@ -16,7 +16,8 @@ from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage, save_stage
 from dynafast.errors import PeerProtocolError, RefusedError
 from dynafast.limits import NEWEST_FORMAT, WIRE_VERSION
-from dynafast.protocol import HASH_NAME, Op, Status, error_for, is_uint
+from dynafast.messages import Welcome, decode_leniently
+from dynafast.protocol import HASH_NAME, Op, Status, error_for
 from dynafast.storage.interface import Store
 
 
@@ -108,7 +109,7 @@ def inherit(entry: Entry, response: dict[str, Any], *, replace: str | None, give
         replace: the name of the node or host that it replaces, if any.
         given: the settings that the user has chosen, which are kept.
     """
-    known = _entries_in(response)
+    known = _entries_in(decode_leniently(response, Welcome, "response to a JOIN"))
     # A seed names the predecessor unless it runs release 0.2.0 or older, or that node had been removed already.
     predecessors = [other for other in known if other.id == response.get("replaced")]
     predecessors = predecessors or [
@@ -125,11 +126,10 @@ def inherit(entry: Entry, response: dict[str, Any], *, replace: str | None, give
     return changed(entry, zone=models[0].zone) if models and "zone" not in given else entry
 
 
-def _entries_in(response: dict[str, Any]) -> list[Entry]:
-    entries = response.get("entries")
-    if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries):
+def _entries_in(welcome: Welcome) -> list[Entry]:
+    if "entries" not in welcome:
         raise PeerProtocolError("the response to a JOIN must have member entries")
-    return [Entry.from_wire(fields) for fields in entries]
+    return [Entry.from_wire(fields) for fields in welcome["entries"]]
 
 
 def enter(store: Store, entry: Entry, response: dict[str, Any]) -> Identity:
@@ -138,18 +138,16 @@ def enter(store: Store, entry: Entry, response: dict[str, Any]) -> Identity:
     Raises:
         PeerProtocolError: the response is malformed, or the cluster places keys by another hash function.
     """
-    facts, number = ClusterFacts.from_wire(response), response.get("round")
-    if not is_uint(number):
+    identity = Identity(node=entry.id, facts=ClusterFacts.from_wire(response))
+    welcome = decode_leniently(response, Welcome, "response to a JOIN")
+    if "round" not in welcome:
         raise PeerProtocolError("the response to a JOIN must have the GC epoch")
-    stage = response.get("stage")  # nodes of earlier releases tell none
-    members = [*_entries_in(response), entry]
-    if is_uint(time := response.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
-        save_clock(store, time, to_ms(time))
-    if is_uint(era := response.get("era")) and era < 2**63:
-        save_era(store, era)
-    return _remember(
-        store, Identity(node=entry.id, facts=facts), members, number=number, stage=stage if is_uint(stage) else 0
-    )
+    members = [*_entries_in(welcome), entry]
+    if "time" in welcome:  # the system clock of the new node may be wrong
+        save_clock(store, welcome["time"], to_ms(welcome["time"]))
+    if "era" in welcome:
+        save_era(store, welcome["era"])
+    return _remember(store, identity, members, number=welcome["round"], stage=welcome.get("stage", 0))
 
 
 def _remember(store: Store, identity: Identity, entries: list[Entry], *, stage: int, number: int = 0) -> Identity:

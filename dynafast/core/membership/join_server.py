@@ -4,20 +4,19 @@ If the joining node replaces a dead member or a dead host, that member or all me
 """
 
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.clock import from_ms
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
-from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import load_era
 from dynafast.core.cluster.regions import zone_problem, zone_remedy
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.membership.gossip import PERIOD_NS, Gossip
 from dynafast.core.membership.member_changes import MemberChanges
-from dynafast.errors import PeerProtocolError, RefusedError, RequestError
-from dynafast.protocol import Op, is_label
+from dynafast.errors import RefusedError, RequestError
 
 REMEMBER_NS = 600_000_000_000  # how long to remember replaced nodes of which this node may hear only later
 LOOK_NS = 1_000_000_000
@@ -42,7 +41,7 @@ class JoinServer(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.JOIN: self._receive}
+        return messages.Join.served_by(self._receive)
 
     def tick(self, now_ns: int) -> None:
         """Remove replaced nodes of which this node has heard only after they were replaced."""
@@ -65,19 +64,13 @@ class JoinServer(BackgroundTask):
                 self.runner.component(MemberChanges).remove(dead, lambda _error: None, accept_loss=False, replaced=True)
         self._away_ns = found
 
-    def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """JOIN [request] -> the cluster's facts, GC epoch and member entries."""
-        request = fields[0]
-        if not isinstance(request, dict) or not is_label(request.get("name")):
-            raise PeerProtocolError("a JOIN must carry a map with the node's name")
-        name, asker, replaced = request["name"], request.get("node"), request.get("replace")
-        if not is_node_id(asker):
-            raise PeerProtocolError("a JOIN must carry the node's id")
-        if replaced is not None and not is_label(replaced):
-            raise PeerProtocolError("a JOIN must name the node that it replaces, or null")
+    def _receive(self, connection: Connection, id: int, join: messages.Join) -> None:
+        """Respond with the cluster's facts, GC epoch and member entries."""
+        request = join.request
+        name = request["name"]
+        asker = request["node"]
+        replaced = request.get("replace")
         host = request.get("replace_host")
-        if host is not None and not is_label(host):
-            raise PeerProtocolError("a JOIN must name the host that it replaces, or null")
         self._check_facts(request)
         if self.cluster.facts.regions:
             self._check_region(request)
@@ -202,7 +195,7 @@ class JoinServer(BackgroundTask):
                 return self.cluster.own if entry.id == self.cluster.own.id else entry
         return None
 
-    def _check_facts(self, request: dict[str, Any]) -> None:
+    def _check_facts(self, request: messages.Applicant) -> None:
         facts = self.cluster.facts
         for name, value in {**facts.settings(), "hash": facts.hash}.items():
             asked = request.get(name)
@@ -213,7 +206,7 @@ class JoinServer(BackgroundTask):
                     code="config-mismatch",
                 )
 
-    def _check_region(self, request: dict[str, Any]) -> None:
+    def _check_region(self, request: messages.Applicant) -> None:
         """Refuse a node that would be in no region, or in another than its host or its predecessor."""
         facts, zone = self.cluster.facts, request.get("zone")
         if "zone" not in request:

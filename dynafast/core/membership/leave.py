@@ -9,8 +9,8 @@ weight, so those of earlier releases follow it too. Seats that were given away a
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
@@ -19,9 +19,9 @@ from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
-from dynafast.errors import DynafastError, PeerProtocolError
+from dynafast.errors import DynafastError
 from dynafast.limits import TIMEOUT_DEFAULT_MS
-from dynafast.protocol import Op, Status
+from dynafast.protocol import Status
 from dynafast.storage.interface import Batch
 
 LOOK_NS = 100_000_000
@@ -115,10 +115,8 @@ class Leave(BackgroundTask):
                 replica.hints.end(target, key, 0)  # the hint has no record any more
             if not packed.items:
                 continue
-            hints = [[target, key, data] for key, data, _ in packed.items]
-            response: Any = yield Ask(peer, Op.HINT, [packed.epoch, hints])
-            if not isinstance(response, list) or len(response) != len(hints):
-                raise PeerProtocolError("a response to HINT must have one item for each record")
+            hints = [(target, key, data) for key, data, _ in packed.items]
+            response = yield from Ask(peer, messages.Hint(packed.epoch, hints))
             for (key, _, digest), kept in zip(packed.items, response, strict=True):
                 if kept is not None:
                     replica.hints.end(target, key, digest)
@@ -133,7 +131,7 @@ class Leave(BackgroundTask):
             return
         self._telling = True
 
-        def told(responses: Responses) -> None:
+        def told(responses: Responses[messages.GossipResponse]) -> None:
             if responses.results:
                 cluster.end("left")
             else:
@@ -141,4 +139,4 @@ class Leave(BackgroundTask):
 
         gone = [entry for _, entry in sorted(cluster.membership.entries.items()) if not entry.member]
         news = [entry.to_wire() for entry in gone if entry.id != cluster.own.id] + [cluster.published.to_wire()]
-        self.runner.ask_all(Op.GOSSIP, {peer: [{"entries": news}] for peer in cluster.linked_peers()}, TELL_MS, told)
+        self.runner.ask_all(dict.fromkeys(cluster.linked_peers(), messages.Gossip({"entries": news})), TELL_MS, told)

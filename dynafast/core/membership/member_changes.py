@@ -28,13 +28,13 @@ administrator was told that the node cannot be reached.
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
-from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.heartbeats import stretch_ns
 from dynafast.core.cluster.seats import SeatMap
 from dynafast.core.cluster.state import ClusterState
@@ -44,7 +44,6 @@ from dynafast.core.membership.names import check_repetition, former_node, node_n
 from dynafast.errors import (
     BadRequestError,
     DynafastError,
-    PeerProtocolError,
     RefusedError,
     RequestError,
     StoreError,
@@ -52,7 +51,7 @@ from dynafast.errors import (
 )
 from dynafast.hosts import may_lose_host
 from dynafast.limits import WEIGHT_MAX
-from dynafast.protocol import Op, Status, is_label, is_uint
+from dynafast.protocol import Op, Status, is_label
 from dynafast.storage.interface import Batch
 
 PERMIT_MS = 2_000  # a member that has not responded by then gives no permit
@@ -82,14 +81,14 @@ class MemberChanges(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {
-            Op.LEAVE: self._leave,
-            Op.STAY: self._stay,
-            Op.REMOVE: self._remove,
-            Op.WEIGHT: self._weight,
-            Op.PERMIT: self._permit_asked,
-            Op.UNPERMIT: self._permit_returned,
-        }
+        return (
+            messages.Leave.served_by(self._leave)
+            | messages.Stay.served_by(self._stay)
+            | messages.Remove.served_by(self._remove)
+            | messages.Weight.served_by(self._weight)
+            | messages.Permit.served_by(self._permit_asked)
+            | messages.Unpermit.served_by(self._permit_returned)
+        )
 
     def tick(self, now_ns: int) -> None:
         """Take the permit back when its change is seen, or when its time is over."""
@@ -103,7 +102,7 @@ class MemberChanges(BackgroundTask):
 
     # ---- requests
 
-    def _named(self, name: object) -> Entry:
+    def _named(self, name: str) -> Entry:
         """Return the node that a request names, even a former one. Raises RequestError."""
         if not is_label(name):
             raise BadRequestError("the name of a node must be 1 to 64 letters, digits, dots, dashes or underscores")
@@ -151,7 +150,7 @@ class MemberChanges(BackgroundTask):
 
         self.runner.component(Gossip).ask_everybody(asked)
 
-    def _pass_on(self, entry: Entry, connection: Connection, id: int, op: Op, fields: list[Any]) -> bool:
+    def _pass_on(self, entry: Entry, connection: Connection, id: int, request: messages.Request[messages.Map]) -> bool:
         """Pass a request on to the node that it is about, and relay the response. Return False if it is this node."""
         if entry.id == self.cluster.own.id:
             return False
@@ -159,7 +158,7 @@ class MemberChanges(BackgroundTask):
             raise RefusedError(f"this is {self.cluster.own.name}, not {entry.name}", code="wrong-node")
         peer = self.cluster.peers[entry.id]
 
-        def done(result: Any, error: DynafastError | None) -> None:
+        def done(result: object, error: DynafastError | None) -> None:
             if error is None:
                 connection.reply(id, result)
             elif isinstance(error, RequestError):
@@ -173,7 +172,7 @@ class MemberChanges(BackgroundTask):
 
         def pinged(*, answers: bool) -> None:
             if answers:
-                self.runner.call(peer, op, fields, PASS_ON_MS, done)
+                self.runner.call(peer, request, PASS_ON_MS, done)
             else:
                 reason = f"{entry.name} is not responding to {self.cluster.own.name}: nothing was changed"
                 connection.fail(id, "unreachable", reason, {"name": entry.name})
@@ -181,28 +180,27 @@ class MemberChanges(BackgroundTask):
         self._ping(entry, pinged)
         return True
 
-    def _weight(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """WEIGHT [name, weight] -> {}."""
-        entry = self._named(fields[0])
+    def _weight(self, connection: Connection, id: int, request: messages.Weight) -> None:
+        entry = self._named(request.name)
         if not entry.member:
             raise former_node(self.cluster, entry.name)
-        if not is_uint(fields[1]) or not 1 <= fields[1] <= WEIGHT_MAX:
+        if not 1 <= request.weight <= WEIGHT_MAX:
             raise BadRequestError(f"the weight must be an integer in 1..{WEIGHT_MAX}")
-        if self._pass_on(entry, connection, id, Op.WEIGHT, fields):
+        if self._pass_on(entry, connection, id, request):
             return
         if self.cluster.own.status is Status.LEAVING:
             raise RefusedError(f"{entry.name} is leaving", code="leaving")
-        if fields[1] != self.cluster.own.weight:
-            self.cluster.change_own(Batch(), weight=fields[1])
+        if request.weight != self.cluster.own.weight:
+            self.cluster.change_own(Batch(), weight=request.weight)
         self.runner.after_sync(lambda: connection.reply(id, {}))
 
-    def _leave(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """LEAVE [name] -> {}. A leave that was accepted already is accepted again."""
-        entry = self._named(fields[0])
+    def _leave(self, connection: Connection, id: int, request: messages.Leave) -> None:
+        """A leave that was accepted already is accepted again."""
+        entry = self._named(request.name)
         if not entry.member:
-            self._already("leave", fields[0], connection, id, {}, lambda: self._leave(connection, id, fields))
+            self._already("leave", request.name, connection, id, {}, lambda: self._leave(connection, id, request))
             return
-        if self._pass_on(entry, connection, id, Op.LEAVE, fields):
+        if self._pass_on(entry, connection, id, request):
             return
         cluster = self.cluster
         if cluster.own.status is Status.LEAVING:
@@ -229,16 +227,16 @@ class MemberChanges(BackgroundTask):
         self._departures += 1
         self._ask_permits("leave", entry, permitted, reachable_suffice=False)
 
-    def _stay(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """STAY [name] -> {}: cancel a departure. For a member that is not leaving, this succeeds and does nothing."""
-        cluster, entry = self.cluster, self._named(fields[0])
+    def _stay(self, connection: Connection, id: int, request: messages.Stay) -> None:
+        """Cancel a departure. For a member that is not leaving, this succeeds and does nothing."""
+        cluster, entry = self.cluster, self._named(request.name)
         if not entry.member:
             raise former_node(cluster, entry.name)
         peer = cluster.peers[entry.id]
         if peer.link is not None and not cluster.knows(peer, Op.STAY):
             message = f"{entry.name} runs an earlier release, which cannot cancel a departure: upgrade that node first"
             raise RefusedError(message, {"name": entry.name}, code="version-mismatch")
-        if self._pass_on(entry, connection, id, Op.STAY, fields):
+        if self._pass_on(entry, connection, id, request):
             return
         if self._may_yet_leave():
             raise RefusedError(f"{entry.name} is still asking for permission to leave", code="change-in-progress")
@@ -259,18 +257,15 @@ class MemberChanges(BackgroundTask):
         """Whether an earlier LEAVE could take effect after a STAY that is accepted now."""
         return self._undecided > 0
 
-    def _remove(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """REMOVE [name, accept loss] -> {"lost": partitions that no node serves any more}."""
-        if not isinstance(fields[1], bool):
-            raise BadRequestError("REMOVE must be [name, whether to accept losses]")
-        entry = self._named(fields[0])
+    def _remove(self, connection: Connection, id: int, request: messages.Remove) -> None:
+        entry = self._named(request.name)
         if not entry.member:
-            again = partial(self._remove, connection, id, fields)
-            self._already("remove", fields[0], connection, id, {"lost": []}, again)
+            again = partial(self._remove, connection, id, request)
+            self._already("remove", request.name, connection, id, {"lost": []}, again)
             return
         if entry.id == self.cluster.own.id:
             raise RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive")
-        if not fields[1]:
+        if not request.accept_loss:
             self._check_hosts(entry, "remove")
         lost = self.lost_with(entry.id)
 
@@ -280,7 +275,7 @@ class MemberChanges(BackgroundTask):
             else:
                 _fail(connection, id, error)
 
-        self.remove(entry, removed, accept_loss=fields[1])
+        self.remove(entry, removed, accept_loss=request.accept_loss)
 
     def remove(self, entry: Entry, done: Done, *, accept_loss: bool, replaced: bool = False) -> None:
         """Remove a dead node, unless it responds to a PING.
@@ -312,7 +307,7 @@ class MemberChanges(BackgroundTask):
                 done(RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive"))
             else:
                 # A replacement does not change the number of hosts, so it cannot clash with the change of another node.
-                kind = "accept-loss" if accept_loss else "replace" if replaced else "remove"
+                kind: messages.PermitKind = "accept-loss" if accept_loss else "replace" if replaced else "remove"
                 self._ask_permits(kind, entry, permitted, reachable_suffice=replaced or accept_loss)
 
         self._ping(entry, silent)
@@ -405,7 +400,7 @@ class MemberChanges(BackgroundTask):
         def heard(_result: object, error: DynafastError | None) -> None:
             done(answers=error is None or runner.progress.flows[peer.id].moved_ns > sent_ns)
 
-        runner.call(peer, Op.PING, [], PING_MS, heard, fixed=True)  # an operator waits
+        runner.call(peer, messages.Ping(), PING_MS, heard, fixed=True)  # an operator waits
 
     # ---- permits
 
@@ -448,7 +443,7 @@ class MemberChanges(BackgroundTask):
             code="too-few-hosts",
         )
 
-    def _ask_permits(self, kind: str, entry: Entry, done: Done, *, reachable_suffice: bool) -> None:
+    def _ask_permits(self, kind: messages.PermitKind, entry: Entry, done: Done, *, reachable_suffice: bool) -> None:
         """Ask all members for their permits, this node first.
 
         Args:
@@ -472,7 +467,7 @@ class MemberChanges(BackgroundTask):
         total = len(members) + (1 if entry.id == cluster.own.id else 2)
         needed = 1 if reachable_suffice else total // 2 + 1 if kind == "leave" else (total + 1) // 2
 
-        def conclude(responses: Responses) -> None:
+        def conclude(responses: Responses[None]) -> None:
             given = 1 + len(responses.results)
             refusals = (error for error in responses.errors.values() if isinstance(error, RequestError))
             # A full disk is no objection.
@@ -487,27 +482,20 @@ class MemberChanges(BackgroundTask):
                 self._release(entry.id)
             done(error)
 
-        self.runner.ask_all(Op.PERMIT, {peer: [kind, entry.id] for peer in asked}, PERMIT_MS, conclude)
+        self.runner.ask_all(dict.fromkeys(asked, messages.Permit(kind, entry.id)), PERMIT_MS, conclude)
 
     def _release(self, subject: bytes) -> None:
         if self._permit == (self.cluster.own.id, subject):
             self._keep_permit(None)
         for peer in self.cluster.linked_peers():
-            self.runner.call(peer, Op.UNPERMIT, [subject], PERMIT_MS)
+            self.runner.call(peer, messages.Unpermit(subject), PERMIT_MS)
 
-    def _permit_asked(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """PERMIT [kind, node id] -> null."""
-        match fields:
-            case [("leave" | "remove" | "replace" | "accept-loss") as kind, subject] if is_node_id(subject):
-                pass
-            case _:
-                raise PeerProtocolError("PERMIT must be [kind, node id]")
-        self._grant(connection.peer, kind, subject)
+    def _permit_asked(self, connection: Connection, id: int, request: messages.Permit) -> None:
+        self._grant(connection.peer, request.kind, request.node)
         self.runner.after_sync(lambda: connection.reply(id, None))
 
-    def _permit_returned(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """UNPERMIT [node id] -> null: the asker no longer needs its permit for the change of that node."""
-        if self._permit == (connection.peer, fields[0]):
+    def _permit_returned(self, connection: Connection, id: int, request: messages.Unpermit) -> None:
+        if self._permit == (connection.peer, request.node):
             self._keep_permit(None)
         connection.reply(id, None)
 

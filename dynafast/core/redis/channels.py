@@ -11,8 +11,8 @@ May not: touch keys.
 
 import re
 from collections.abc import Callable
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.values import CommandError
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
@@ -21,7 +21,6 @@ from dynafast.access import Pass
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.redis.patterns import glob
-from dynafast.core.redis.surveys import are_words
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import Op
@@ -32,6 +31,8 @@ LISTED_MAX = 4 * 1024 * 1024  # bytes of the names that one node reports for PUB
 IN_FLIGHT_MAX = 4 * 1024 * 1024  # bytes of messages that a member has not confirmed
 MESSAGE = 64  # bytes that each of them costs at least
 CHANNELS_MAX = 1000  # channels and patterns of one connection
+
+Confirmation = list[bytes | int | None]  # the reply to a subscription or its end
 
 
 class Channels(BackgroundTask):
@@ -53,7 +54,11 @@ class Channels(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.PUBLISH: self._handle, Op.GOODBYE: self._hear_goodbye, Op.SUBSCRIPTIONS: self._report}
+        return (
+            messages.Publish.served_by(self._handle)
+            | messages.Goodbye.served_by(self._hear_goodbye)
+            | messages.Subscriptions.served_by(self._report)
+        )
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
         """Notice which members are lost, and send the notices that are due."""
@@ -85,13 +90,12 @@ class Channels(BackgroundTask):
             if peer.id in self._untold:
                 if not peer.suspected:
                     self._untold.discard(peer.id)
-                    self._pass_on(peer, [None, None], MESSAGE)
+                    self._pass_on(peer, messages.Publish(None, None), MESSAGE)
             elif peer.id in self._owed_goodbye and not self._in_flight.get(peer.id):
                 self._owed_goodbye.discard(peer.id)
-                self.runner.call(peer, Op.GOODBYE, [], GOODBYE_MS)
+                self.runner.call(peer, messages.Goodbye(), GOODBYE_MS)
 
-    def _hear_goodbye(self, connection: Connection, id: int, _fields: list[Any]) -> None:
-        """GOODBYE [] -> null."""
+    def _hear_goodbye(self, connection: Connection, id: int, _request: messages.Goodbye) -> None:
         self._departed.add(connection.peer)
         connection.reply(id, None)
 
@@ -107,30 +111,28 @@ class Channels(BackgroundTask):
             if peer.me:
                 continue
             if peer.link is not None and self._in_flight.get(entry.id, 0) + size <= IN_FLIGHT_MAX:
-                self._pass_on(peer, [channel, message], size)
+                self._pass_on(peer, messages.Publish(channel, message), size)
             else:
                 self._untold.add(entry.id)
         return self._deliver(channel, message)
 
-    def _pass_on(self, peer: Peer, fields: list[Any], size: int) -> None:
+    def _pass_on(self, peer: Peer, request: messages.Publish, size: int) -> None:
         def done(_result: object, error: DynafastError | None) -> None:
             self._in_flight[peer.id] -= size
             if error is not None:
                 self._untold.add(peer.id)
 
         self._in_flight[peer.id] = self._in_flight.get(peer.id, 0) + size
-        self.runner.call(peer, Op.PUBLISH, fields, RESPONSE_MS, done)
+        self.runner.call(peer, request, RESPONSE_MS, done)
 
-    def _handle(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """PUBLISH [channel, message] -> null; [null, null]: this node has missed messages."""
-        match fields:
-            case [bytes(channel), bytes(message)]:
-                self._departed.discard(connection.peer)
-                self._deliver(channel, message)
-            case [None, None]:
-                self._close()
-            case _:
-                raise PeerProtocolError("PUBLISH must be [channel, message], or two nulls")
+    def _handle(self, connection: Connection, id: int, request: messages.Publish) -> None:
+        if request.channel is not None and request.message is not None:
+            self._departed.discard(connection.peer)
+            self._deliver(request.channel, request.message)
+        elif request.channel is None and request.message is None:
+            self._close()
+        else:
+            raise PeerProtocolError("PUBLISH must be [channel, message], or two nulls")
         connection.reply(id, None)
 
     def _deliver(self, channel: bytes, message: bytes) -> int:
@@ -152,7 +154,7 @@ class Channels(BackgroundTask):
 
     # ---- subscribers
 
-    def subscribe(self, connection: RespConnection, name: bytes, token: Pass | None, *, pattern: bool) -> list[Any]:
+    def subscribe(self, connection: RespConnection, name: bytes, token: Pass | None, *, pattern: bool) -> Confirmation:
         """Subscribe to a channel or a pattern, while *token* is valid. Return the reply. Raises BadRequestError."""
         subscribers = self._patterns if pattern else self._channels
         if connection not in subscribers.get(name, ()):
@@ -167,13 +169,13 @@ class Channels(BackgroundTask):
         self._wishes.setdefault(connection, {})[name, pattern] = token
         return [b"psubscribe" if pattern else b"subscribe", name, connection.subscriptions]
 
-    def unsubscribe(self, connection: RespConnection, names: list[bytes], *, pattern: bool) -> tuple[list[Any], ...]:
+    def unsubscribe(self, connection: RespConnection, names: list[bytes], *, pattern: bool) -> tuple[Confirmation, ...]:
         """End subscriptions, or without *names* all of that kind. Return the replies."""
         subscribers = self._patterns if pattern else self._channels
         if not names:
             names = [name for name, is_pattern in self._wishes.get(connection, ()) if is_pattern == pattern]
         kind = b"punsubscribe" if pattern else b"unsubscribe"
-        replies: list[list[Any]] = []
+        replies: list[Confirmation] = []
         for name in names:
             if connection in subscribers.get(name, ()):
                 del subscribers[name][connection], self._wishes[connection][name, pattern]
@@ -212,16 +214,11 @@ class Channels(BackgroundTask):
         found = [name for name in subscribed if name.startswith(prefix) and matches(name)]
         return found if sum(map(len, found)) <= LISTED_MAX else None
 
-    def _report(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """SUBSCRIPTIONS [kind, prefix, names] -> see `subscriptions`."""
-        match fields:
-            case ["counts" | "channels" | "patterns" as kind, bytes(prefix), names] if are_words(names):
-                try:
-                    connection.reply(id, self.subscriptions(kind, prefix, names))
-                except CommandError as error:
-                    raise PeerProtocolError(str(error)) from error
-            case _:
-                raise PeerProtocolError("SUBSCRIPTIONS must have a known kind, a prefix and a list of names")
+    def _report(self, connection: Connection, id: int, request: messages.Subscriptions) -> None:
+        try:
+            request.reply(connection, id, self.subscriptions(request.kind, request.prefix, request.names))
+        except CommandError as error:
+            raise PeerProtocolError(str(error)) from error
 
     def forget(self, connection: RespConnection) -> None:
         """A connection has ended."""

@@ -4,14 +4,14 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.values import CommandError, UnsupportedError
 from dynafast.core.redis.channels import LISTED_MAX
 from dynafast.core.redis.replies import wrong_arity
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.steps import Steps, Survey
-from dynafast.core.redis.surveys import are_words
 from dynafast.core.redis.table import LWW, NO_MULTI, PUBSUB, Kind, Positions, Words, command
-from dynafast.protocol import Op, is_uint
+from dynafast.protocol import Op
 
 ASKED_MAX = 256 * 1024  # bytes of the names in one command, which every peer is sent
 
@@ -38,24 +38,24 @@ def count_subscribers(session: Session, args: Words) -> Steps:
     if sum(map(len, args)) > ASKED_MAX:
         raise UnsupportedError(f"the names of the channels must have at most {ASKED_MAX} bytes together")
     reports = yield from _reports(session, "counts", args)
-    if not all(isinstance(it, list) and len(it) == len(args) and all(map(is_uint, it)) for it in reports):
+    if not messages.fits(reports, list[list[messages.UInt]]) or any(len(report) != len(args) for report in reports):
         raise CommandError("another node has sent malformed counts")
     return [item for name, *counts in zip(args, *reports, strict=True) for item in (name, sum(counts))]
 
 
-def _names(session: Session, kind: str, patterns: Words) -> Generator[Survey, Any, set[bytes]]:
+def _names(session: Session, kind: messages.SubscriptionKind, patterns: Words) -> Generator[Survey, Any, set[bytes]]:
     reports = yield from _reports(session, kind, patterns)
-    if not all(map(are_words, reports)):
+    if not messages.fits(reports, list[list[bytes]]):
         raise UnsupportedError(f"the {kind} to list must have at most {LISTED_MAX} bytes at each node")
     return {name for report in reports for name in report}
 
 
-def _reports(session: Session, kind: str, names: Words) -> Generator[Survey, Any, list[Any]]:
+def _reports(session: Session, kind: messages.SubscriptionKind, names: Words) -> Generator[Survey, Any, list[object]]:
     """Return what `Channels.subscriptions` says at each node, within the prefix of the client's token."""
     node, prefix = session.node, session.connection.prefix or b""
     for peer in node.cluster.linked_peers():
         if not node.cluster.knows(peer, Op.SUBSCRIPTIONS):
             raise CommandError(f"{peer.name} runs a release without PUBSUB: upgrade all nodes first")
     own = node.channels.subscriptions(kind, prefix, names)
-    others = yield from node.surveys.ask(Op.SUBSCRIPTIONS, [kind, prefix, names])
+    others = yield from node.surveys.ask(messages.Subscriptions(kind, prefix, names))
     return [own, *others.values()]

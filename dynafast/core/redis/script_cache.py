@@ -11,31 +11,20 @@ A script has no rights of its own: it always runs with those of its caller.
 
 from functools import partial
 from hashlib import sha1
-from typing import Any, NamedTuple
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.redis.surveys import are_words
 from dynafast.errors import DynafastError, PeerProtocolError
+from dynafast.messages import Group
 from dynafast.protocol import Op
 
 SCRIPTS_MAX = 1000  # that a node remembers; clients send a forgotten one again
 SCRIPT_SIZE_MAX = 64 * 1024
 DIGEST_SIZE = 40
 COPY_MS = 10_000
-
-
-class Group(NamedTuple):
-    """The scripts of tokens with equal rights, either from SCRIPT LOAD or from EVAL.
-
-    A full cache evicts from its largest group. So a client that floods it evicts the scripts of its own group.
-    """
-
-    prefix: bytes
-    may_write: bool
-    is_loaded: bool
 
 
 def digest_of(source: bytes) -> bytes:
@@ -54,7 +43,7 @@ class ScriptCache(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.SCRIPTS: self._respond}
+        return messages.Scripts.served_by(self._respond)
 
     def source(self, digest: bytes) -> bytes | None:
         """Return a script, if this node has it."""
@@ -77,11 +66,10 @@ class ScriptCache(RequestHandler):
 
     def adopt(self, digest: bytes, result: object) -> bytes | None:
         """Remember and return the script in a peer's *result* for ``get``, if it is the one with this digest."""
-        match result:
-            case [[bytes(prefix), bool(may_write), bool(is_loaded)], bytes(source)] if digest_of(source) == digest:
-                self.add(Group(prefix, may_write, is_loaded), source)
-                return source
-        return None
+        if not messages.fits(result, tuple[Group, bytes]) or digest_of(result[1]) != digest:
+            return None
+        self.add(Group(*result[0]), result[1])
+        return result[1]
 
     def forget(self, digest: bytes) -> None:
         """Forget a script that EVAL has brought, and that has turned out not to compile."""
@@ -99,13 +87,8 @@ class ScriptCache(RequestHandler):
 
     # ---- requests of peers
 
-    def _respond(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """SCRIPTS [action, group, items]: see docs/internals/peer-protocol.md."""
-        match fields:
-            case [str(action), [bytes(prefix), bool(may_write), bool(is_loaded)], items] if are_words(items):
-                connection.reply(id, self._act(action, Group(prefix, may_write, is_loaded), items, connection.peer))
-            case _:
-                raise PeerProtocolError("SCRIPTS must have an action, a group and a list of byte strings")
+    def _respond(self, connection: Connection, id: int, request: messages.Scripts) -> None:
+        request.reply(connection, id, self._act(request.action, request.group, request.items, connection.peer))
 
     def _act(self, action: str, group: Group, items: list[bytes], sender: bytes) -> object:
         match action, items:
@@ -114,7 +97,7 @@ class ScriptCache(RequestHandler):
             case "get", [digest]:
                 for holder in (group, *self._groups):
                     if digest in self._groups.get(holder, ()):
-                        return [list(holder), self._groups[holder][digest]]
+                        return holder, self._groups[holder][digest]
             case "add", [source] if len(source) <= SCRIPT_SIZE_MAX:
                 self.add(group, source)
             case "flush", []:
@@ -122,7 +105,7 @@ class ScriptCache(RequestHandler):
             case "offer", _ if all(len(digest) == DIGEST_SIZE for digest in items):
                 self._note_offer(group, items, sender)
             case _:
-                raise PeerProtocolError("SCRIPTS has an unknown action, or items that do not suit it")
+                raise PeerProtocolError("the items of SCRIPTS do not suit its action")
         return None
 
     # ---- catching up
@@ -131,8 +114,7 @@ class ScriptCache(RequestHandler):
         """Offer the loaded scripts to a peer, which may have restarted or been cut off."""
         for group, scripts in self._groups.items():
             if group.is_loaded and self.cluster.knows(peer, Op.SCRIPTS):
-                offer = ["offer", list(group), list(scripts)]
-                self.runner.call(peer, Op.SCRIPTS, offer, COPY_MS)
+                self.runner.call(peer, messages.Scripts("offer", group, list(scripts)), COPY_MS)
         self._copy_next()
 
     def _note_offer(self, group: Group, digests: list[bytes], sender: bytes) -> None:
@@ -153,7 +135,7 @@ class ScriptCache(RequestHandler):
                 holders.remove(peer.id)
                 self._is_copying = True
                 done = partial(self._copied, group, digest)
-                self.runner.call(peer, Op.SCRIPTS, ["get", list(group), [digest]], COPY_MS, done)
+                self.runner.call(peer, messages.Scripts("get", group, [digest]), COPY_MS, done)
                 return
 
     def _copied(self, group: Group, digest: bytes, result: object, _error: DynafastError | None) -> None:

@@ -9,16 +9,17 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, run_one
+from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.resp import BEATEN, TRIES_MAX
 from dynafast.access import Level
 from dynafast.core.redis.replies import is_error
-from dynafast.core.redis.script_cache import DIGEST_SIZE, SCRIPT_SIZE_MAX, Group, digest_of
+from dynafast.core.redis.script_cache import DIGEST_SIZE, SCRIPT_SIZE_MAX, digest_of
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.steps import Part, Run, Steps, Survey, Turn
-from dynafast.core.redis.surveys import are_words
 from dynafast.core.redis.table import NO_MULTI, READ, WRITE, Kind, Positions, Words, command
-from dynafast.protocol import Op
+from dynafast.messages import Group
 
 KEYS = Positions(counted=2)
 ARGUMENTS = "numkeys [key] [arg ...]"
@@ -66,7 +67,7 @@ def load(session: Session, args: Words) -> Steps:
     if is_error(reply):
         return reply
     group = _group_of(session, is_loaded=True)
-    yield from session.node.surveys.tell(Op.SCRIPTS, ["add", list(group), args])
+    yield from session.node.surveys.tell(messages.Scripts("add", group, args))
     return session.node.scripts.add(group, args[0])
 
 
@@ -86,7 +87,7 @@ def flush(session: Session, args: Words) -> Steps:
     if [word.upper() for word in args] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise CommandError("SCRIPT FLUSH only support SYNC|ASYNC option")
     group = _group_of(session)
-    yield from session.node.surveys.tell(Op.SCRIPTS, ["flush", list(group), []])
+    yield from session.node.surveys.tell(messages.Scripts("flush", group, []))
     session.node.scripts.flush(group.prefix)
     return "OK"
 
@@ -104,10 +105,10 @@ def _group_of(session: Session, *, is_loaded: bool = False) -> Group:
     return Group(session.connection.prefix or b"", session.connection.level >= Level.WRITE, is_loaded)
 
 
-def _find(session: Session, digests: Words) -> Generator[Survey, Any, dict[bytes, Words]]:
+def _find(session: Session, digests: Words) -> Generator[Survey, Any, dict[Peer, Words]]:
     """Return the peers that have any of these scripts, each with the digests that it has."""
-    results = yield from session.node.surveys.ask(Op.SCRIPTS, ["find", list(_group_of(session)), digests])
-    return {peer: found for peer, found in results.items() if found and are_words(found)}
+    results = yield from session.node.surveys.ask(messages.Scripts("find", _group_of(session), digests))
+    return {peer: found for peer, found in results.items() if found and messages.fits(found, list[bytes])}
 
 
 def _source_of(session: Session, digest: bytes) -> Generator[Survey, Any, bytes]:
@@ -115,9 +116,9 @@ def _source_of(session: Session, digest: bytes) -> Generator[Survey, Any, bytes]
     node = session.node
     if (source := node.scripts.source(digest)) is not None:
         return source
-    request = ["get", list(_group_of(session, is_loaded=True)), [digest]]
+    request = messages.Scripts("get", _group_of(session, is_loaded=True), [digest])
     for peer in (yield from _find(session, [digest])):
-        results = yield from node.surveys.ask(Op.SCRIPTS, request, [peer])
+        results = yield from node.surveys.ask(request, [peer])
         if (source := node.scripts.adopt(digest, results.get(peer))) is not None:
             return source
     raise _no_script()

@@ -197,7 +197,7 @@ class Redis:
         if isinstance(step, Run):
             self._run(connection, id, step)
         elif isinstance(step, Survey):
-            self._node.surveys.run(step, partial(connection.continue_command, id))
+            step.begin(partial(connection.continue_command, id))
         elif isinstance(step, Turn):
             self._turns.take(connection, id, step.key, self._node.runner.now_ns)
         else:

@@ -3,14 +3,13 @@
 It yields a list of requests about keys, or one request to the node, receives the responses, and returns its reply.
 """
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from dynafast.core.redis.replies import Reply
 from dynafast.core.redis.table import Words
 from dynafast.limits import NEWEST_FORMAT
-from dynafast.protocol import Op
 
 PARTS_MAX = 256  # keys that are requested at the same time
 
@@ -49,11 +48,9 @@ class ListKeys(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """Sends one request to the *peers* with these ids. See `dynafast.core.redis.surveys` for the response."""
+    """Asks other nodes (`dynafast.core.redis.surveys`). ``begin(done)`` passes the response to *done*."""
 
-    peers: list[bytes]
-    op: Op
-    fields: list[Any]
+    begin: Callable[[Callable[[object], None]], None]
 
 
 class Run(NamedTuple):

@@ -4,5 +4,5 @@
 * `anti_entropy`: compares Merkle trees, which `trees` maintains. `pieces` finds the keys in which a large leaf differs.
 * `offers`: sends a large record to a replica only once.
 * `corrupt_records`, `corrupt_files`: replace what cannot be read with the copies of peers.
-* `sync`, `sync_server`: the two sides of copying records in bulk. `responses` parses what the server sends.
+* `sync`, `sync_server`: the two sides of copying records in bulk. `responses` parses the records that they send.
 """

@@ -24,11 +24,12 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.merkle import differing
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import MESSAGE_KEYS_MAX, MESSAGE_RECORDS_MAX
-from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations
+from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations, Step
 from dynafast.core.background.packing import Packed, pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
@@ -37,9 +38,8 @@ from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
-from dynafast.core.repair.responses import ROOTS_MAX, records_of, roots_of
-from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError
-from dynafast.protocol import Op
+from dynafast.core.repair.responses import records_of
+from dynafast.errors import CorruptRecordError, DynafastError
 
 LOOK_NS = 100_000_000
 PERIOD_MIN_NS = 1_000_000_000  # between two comparisons of a pair, while something differs
@@ -205,11 +205,11 @@ class AntiEntropy(BackgroundTask):
     def _roots(self, pair: Pair, found: set[int]) -> Conversation:
         """Add the shared partitions whose roots differ to *found*."""
         replica, shared = self.cluster.replica, pair.shared
-        count = self.runner.admission.piece_size(ROOTS_MAX // 2)
+        count = self.runner.admission.piece_size(messages.ROOTS_MAX // 2)
         for first in range(0, len(shared), count):
             asked = shared[first : first + count]
-            response = yield Ask(pair.peer, Op.ROOTS, [asked])
-            for partition, (root, seats) in zip(asked, roots_of(response, len(asked)), strict=True):
+            roots = yield from Ask(pair.peer, messages.Roots(asked))
+            for partition, (root, seats) in zip(asked, roots, strict=True):
                 own = replica.trees.root(partition)
                 if root is None or own is None or not seats:
                     pair.whole = False  # a tree is not ready, or the peer has no seat any more
@@ -245,7 +245,7 @@ class AntiEntropy(BackgroundTask):
             comparison = Comparison(self.cluster, pair.peer, partition, leaf)
             yield from comparison.narrow(partial(self._range, pair, comparison))
 
-    def _leaves(self, peer: Peer, partition: int) -> "Generator[Ask, Any, list[int]]":
+    def _leaves(self, peer: Peer, partition: int) -> Generator[Step, Any, list[int]]:
         """Return the leaves of a partition's tree whose hashes differ."""
         inner = yield from self._level(peer, partition, 1, 0, FAN_OUT)
         if len(inner) > INNER_MAX:
@@ -255,13 +255,11 @@ class AntiEntropy(BackgroundTask):
             found += yield from self._level(peer, partition, 2, FAN_OUT * node, FAN_OUT)
         return found
 
-    def _level(self, peer: Peer, p: int, depth: int, first: int, count: int) -> "Generator[Ask, Any, list[int]]":
-        theirs = yield Ask(peer, Op.TREE, [p, depth, first, count])
+    def _level(self, peer: Peer, p: int, depth: int, first: int, count: int) -> Generator[Step, Any, list[int]]:
+        theirs = yield from Ask(peer, messages.Tree(p, depth, first, count))
         ours = self.cluster.replica.trees.level(p, depth, first, count)
         if theirs is None or ours is None:
             return []  # not ready
-        if not isinstance(theirs, bytes):
-            raise PeerProtocolError("a response to TREE must be bytes or null")
         return [first + index for index in differing(ours, theirs)]
 
     def _range(self, pair: Pair, comparison: Comparison, keys: Range) -> Conversation:
@@ -285,9 +283,9 @@ class AntiEntropy(BackgroundTask):
                     take = take[len(records) :]
             yield from self._give(pair, partition, sorted(give), theirs)
 
-    def _read(self, pair: Pair, p: int, keys: list[bytes]) -> "Generator[Ask, Any, list[tuple[bytes, Record | None]]]":
+    def _read(self, pair: Pair, p: int, keys: list[bytes]) -> Generator[Step, Any, list[tuple[bytes, Record | None]]]:
         """Return the peer's records of *keys*, perhaps only the first ones (see `records_of`)."""
-        response = yield Ask(pair.peer, Op.READ, [p, keys, self.cluster.replica.epoch])
+        response = yield from Ask(pair.peer, messages.Read(p, keys, self.cluster.replica.epoch))
         number, records = records_of(response, keys)
         if number < self.cluster.replica.epoch:
             raise DynafastError(f"records of GC epoch {number}, but this node is at epoch {self.cluster.replica.epoch}")

@@ -17,6 +17,7 @@ peer: they are rebuilt. Other files cannot be replaced, and the warning says so.
 from contextlib import suppress
 from functools import partial
 
+from dynafast import messages
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
@@ -25,10 +26,8 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.repair.corrupt_records import NOBODY, CorruptionRepair
-from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import push
-from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError
-from dynafast.protocol import Op
+from dynafast.errors import CorruptRecordError, DynafastError
 from dynafast.storage.interface import Batch, CorruptFile, Family, partition_range, walk
 
 LOOK_NS = 200_000_000
@@ -160,8 +159,8 @@ class FileRepair(BackgroundTask):
         self._giving_up = True
         served, intact = dict.fromkeys(ready, 0), set()
         for _, peer in sorted(peers.items()):
-            corrupt = _corrupt_at(peer, (yield Ask(peer, Op.STATUS, [None])))
-            roots = roots_of((yield Ask(peer, Op.ROOTS, [ready])), len(ready))  # after STATUS, which may be stale
+            corrupt = _corrupt_at(peer, (yield from Ask(peer, messages.StatusRequest(None))))
+            roots = yield from Ask(peer, messages.Roots(ready))  # after STATUS, which may be stale
             for partition, (_, seats) in zip(ready, roots, strict=True):
                 served[partition] |= seats
                 if seats and partition not in corrupt:
@@ -246,17 +245,13 @@ class FileRepair(BackgroundTask):
                         cluster.replica.forget(key)
 
 
-def _corrupt_at(peer: Peer, status: object) -> set[int]:
+def _corrupt_at(peer: Peer, status: messages.StatusReport) -> set[int]:
     """Return the partitions that *peer* has in corrupt files, from its response to STATUS.
 
     Raises:
         DynafastError: the peer is giving partitions up itself.
     """
-    match status:
-        case {"corrupt": {"giving_up": True}}:
-            raise DynafastError(f"{peer.name} is replacing a corrupt file too")
-        case {"corrupt": {"partitions": [*partitions]}}:
-            return {partition for partition in partitions if isinstance(partition, int)}
-        case {}:
-            return set()  # an earlier release
-    raise PeerProtocolError("a response to STATUS must be a map")
+    corrupt = status.get("corrupt", {})  # earlier releases lack the field
+    if corrupt.get("giving_up"):
+        raise DynafastError(f"{peer.name} is replacing a corrupt file too")
+    return set(corrupt.get("partitions", ()))

@@ -20,24 +20,23 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.conversation import Ask, Conversation, Conversations
+from dynafast.core.background.conversation import Ask, Conversation, Conversations, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
-from dynafast.core.cluster.entries import NODE_ID_SIZE
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.barrier import Barriers
-from dynafast.core.repair.responses import records_of, roots_of
+from dynafast.core.repair.responses import records_of
 from dynafast.errors import CorruptRecordError, DynafastError, RefusedError
-from dynafast.protocol import Op
 from dynafast.storage.interface import Family
 
 LOOK_NS = 200_000_000
 RETRY_NS = 1_000_000_000
 CONVERSATIONS_MAX = 4
 LOST_MAX = 100_000
-NOBODY = bytes(NODE_ID_SIZE)  # the id of no member. A seat that is given to it may be claimed back
+NOBODY = bytes(messages.NODE_ID_SIZE)  # the id of no member. A seat that is given to it may be claimed back
 
 
 class CorruptionRepair(BackgroundTask):
@@ -127,8 +126,8 @@ class CorruptionRepair(BackgroundTask):
             if peer.me:
                 continue
             record = yield from self._copy_at(peer, partition, object_key)
-            response = yield Ask(peer, Op.ROOTS, [[partition]])
-            [(_, seats)] = roots_of(response, 1)  # asked after the record, so that the record counts for these seats
+            # The seats are asked for after the record, so that the record counts for them.
+            [(_, seats)] = yield from Ask(peer, messages.Roots([partition]))
             unseen &= ~seats
             if record is None:
                 corrupt_too += 1
@@ -159,7 +158,7 @@ class CorruptionRepair(BackgroundTask):
         self.runner.component(Barriers).healed += 1
         self.runner.trace("record.healed", key=object_key[8:72], copies=intact, damaged_too=corrupt_too)
 
-    def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:
+    def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Step, Any, Record | None]:
         """Return a peer's copy of a record: an empty record if it has none, and None if its copy is corrupt too.
 
         The peer first adopts this node's GC epoch.
@@ -170,7 +169,7 @@ class CorruptionRepair(BackgroundTask):
         if not peer.usable:
             raise DynafastError(f"waiting for {peer.name}")
         replica = self.cluster.replica
-        response = yield Ask(peer, Op.READ, [partition, [object_key], replica.epoch])
+        response = yield from Ask(peer, messages.Read(partition, [object_key], replica.epoch))
         number, [(_, record)] = records_of(response, [object_key])
         if number < replica.epoch:
             raise DynafastError(f"waiting for {peer.name}, which has not reached GC epoch {replica.epoch}")
@@ -181,7 +180,7 @@ class CorruptionRepair(BackgroundTask):
         moving = self.cluster.seats.moving.get(partition, {})
         return sum(1 << seat for seat, owner in moving.items() if owner.node == self.cluster.own.id)
 
-    def _left_over(self, partition: int, object_key: bytes) -> Generator[Ask, Any, Record]:
+    def _left_over(self, partition: int, object_key: bytes) -> Generator[Step, Any, Record]:
         """Return the merge of the copies that members without a seat still keep.
 
         A node that gave its seat away keeps its records until it drops the partition.

@@ -15,8 +15,6 @@ A pass goes through the hints for one target in the order of their keys. The nex
 about a second later if this one had to skip any.
 """
 
-from typing import Any
-
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.packing import Packed, pack
@@ -162,7 +160,7 @@ class HintedHandoff(BackgroundTask):
         delivery.asked_bytes += packed.size
         delivery.reason = None
 
-        def done(result: Any, error: DynafastError | None) -> None:
+        def done(result: list[int | None], error: DynafastError | None) -> None:
             delivery.asked -= 1
             delivery.asked_bytes -= packed.size
             if error is None:
@@ -177,7 +175,7 @@ class HintedHandoff(BackgroundTask):
 
         self.runner.component(Offers).deliver(peer, partition, packed, done)
 
-    def _delivered(self, delivery: Delivery, items: list[tuple[bytes, bytes, int]], merged: list[Any]) -> None:
+    def _delivered(self, delivery: Delivery, items: list[tuple[bytes, bytes, int]], merged: list[int | None]) -> None:
         """Remove the hints whose records the target has merged and synced, unless a record has changed since."""
         for (key, _, digest), response in zip(items, merged, strict=True):
             if response is None:

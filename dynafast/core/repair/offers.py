@@ -11,8 +11,8 @@ it serves a seat, has the same digest, and has synced. The simulator's injected 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import IntEnum
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.replica import MODE_SEATED
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
@@ -20,7 +20,7 @@ from dynafast.core.background.conversation import RESPONSE_MS
 from dynafast.core.background.packing import Packed
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RequestError
+from dynafast.errors import CorruptRecordError, DynafastError, RequestError
 from dynafast.protocol import Op
 
 OFFER_BYTES = 1024  # records that are smaller on average are not worth the round trip,
@@ -54,40 +54,40 @@ class Offers(BackgroundTask):
         *digests* has an item for each record: the digest of what the peer has synced as a replica, or None if the
         record must be sent again later.
         """
-        send_all = [Verdict.SEND] * len(packed.items)
+        send_all: list[int] = [Verdict.SEND] * len(packed.items)
         least = NARROW_OFFER_BYTES if self.runner.progress.is_narrow(peer, self.runner.now_ns) else OFFER_BYTES
         if packed.size < least * len(packed.items) or not self.cluster.knows(peer, Op.OFFER):
             self._merge(peer, partition, packed, send_all, done)
             return
 
-        def heard(verdicts: Any, error: DynafastError | None) -> None:
-            if isinstance(verdicts, list) and len(verdicts) == len(packed.items):
+        def heard(verdicts: list[int] | None, error: DynafastError | None) -> None:
+            if verdicts is not None:
                 self._merge(peer, partition, packed, verdicts, done)
             elif isinstance(error, RequestError):
                 done([], error)
             else:  # the peer may have accepted the offer, and would wait for the records
                 self._merge(peer, partition, packed, send_all, done)
 
-        offered = [[key, digest] for key, _, digest in packed.items]
-        self.runner.call(peer, Op.OFFER, [partition, packed.epoch, offered], RESPONSE_MS, heard)
+        offered = [(key, digest) for key, _, digest in packed.items]
+        self.runner.call(peer, messages.Offer(partition, packed.epoch, offered), RESPONSE_MS, heard)
 
-    def _merge(self, peer: Peer, partition: int, packed: Packed, verdicts: list[Verdict], done: Done) -> None:
+    def _merge(self, peer: Peer, partition: int, packed: Packed, verdicts: list[int], done: Done) -> None:
         digests: dict[bytes, int | None] = {}
         records = []
         for (key, data, digest), verdict in zip(packed.items, verdicts, strict=True):
             digests[key] = digest if verdict == Verdict.HAVE else None
             if verdict == Verdict.SEND:
-                records.append([key, data])
+                records.append((key, data))
 
-        def heard(merged: Any, error: DynafastError | None) -> None:
-            if isinstance(merged, list) and len(merged) == len(records):
+        def heard(merged: list[int | None] | None, error: DynafastError | None) -> None:
+            if merged is not None:
                 digests.update(zip((key for key, _ in records), merged, strict=True))
                 done(list(digests.values()), None)
             else:
-                done([], error or PeerProtocolError("a response to MERGE must have one item for each record"))
+                done([], error)
 
         if records:
-            self.runner.call(peer, Op.MERGE, [partition, packed.epoch, records], RESPONSE_MS, heard)
+            self.runner.call(peer, messages.Merge(partition, packed.epoch, records), RESPONSE_MS, heard)
         else:
             heard([], None)
 

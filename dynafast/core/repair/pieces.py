@@ -15,17 +15,18 @@ Nothing here holds more than a page of keys, or reads more than one without a pa
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
+from dynafast import messages
 from dynafast._ext.data.trees import Trees
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.conversation import Ask, Conversation, Rest, Step
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.responses import keys_of
 from dynafast.errors import PeerProtocolError
-from dynafast.protocol import Op, is_uint
+from dynafast.protocol import Op
 
 GROUPS_MAX = 32  # groups of pieces in one response
 RUN_KEYS = 32
@@ -60,7 +61,9 @@ def is_sparse(trees: Trees, partition: int, leaves: Sequence[int]) -> bool:
     return trees.keys(partition, leaves[0], b"", SPARSE_KEYS)[1]
 
 
-def pieces_response(trees: Trees, partition: int, leaf: int, keys: Range, *, kept: bool) -> list[object] | None:
+def pieces_response(
+    trees: Trees, partition: int, leaf: int, keys: Range, *, kept: bool
+) -> messages.PiecesResponse | None:
     """Return the response to PIECES: ``[borders, sums]``, with one more sum if it reaches the end of *keys*.
 
     With *kept*, the sums are those that this node keeps, and the response is None if it has none for the range.
@@ -76,7 +79,7 @@ def pieces_response(trees: Trees, partition: int, leaf: int, keys: Range, *, kep
         borders, sums = [key for key, _ in rows], [xxh3_64_intdigest(*row) for row in rows]
         step = RUN_KEYS
     totals = [sum(sums[first : first + step]) % 2**64 for first in range(0, len(sums), step)] or [0]
-    return [borders[step - 1 :: step][: len(totals) - 1] + ([] if over else borders[-1:]), totals]
+    return borders[step - 1 :: step][: len(totals) - 1] + ([] if over else borders[-1:]), totals
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,10 +105,11 @@ class Comparison:
 
     def listed(self, keys: Range, limit: int) -> Generator[Step, Any, tuple[dict[bytes, int], Range | None]]:
         """Return ``{object key: digest}`` of the peer's first keys in a range, and the rest of the range if any."""
-        theirs, over = keys_of((yield Ask(self.peer, Op.KEYS, [self.partition, self.leaf, keys.after or None, limit])))
+        _, rows, over = yield from Ask(self.peer, messages.Keys(self.partition, self.leaf, keys.after or None, limit))
+        theirs = dict(rows)
         if any(key <= keys.after or self.cluster.partition_of(key) != self.partition for key in theirs):
             raise PeerProtocolError("a response to KEYS lists keys that were not asked for")
-        return _up_to(theirs, keys.last), None if over else _behind(keys, max(theirs))
+        return _up_to(theirs, keys.last), None if over or not theirs else _behind(keys, max(theirs))
 
     def page(self, keys: Range, limit: int) -> Generator[Step, Any, DigestPage]:
         """List the first keys of a range at both nodes, up to *limit* at each."""
@@ -117,7 +121,7 @@ class Comparison:
         return DigestPage(_up_to(theirs, ours[-1][0]), dict(ours), _behind(keys, ours[-1][0]))
 
     def _by_pieces(self, leaf: int, keys: Range, visit: Visit) -> Conversation:
-        response = yield from self._ask(keys, kept=True)
+        response = yield from self._ask(leaf, keys, kept=True)
         pieces = self.cluster.replica.trees.pieces(self.partition, leaf, *keys)
         parts = [] if response is None or pieces is None else _common_parts(keys, pieces, response)
         if len(parts) < 2:
@@ -130,7 +134,7 @@ class Comparison:
     def _by_runs(self, leaf: int, whole: Range, visit: Visit) -> Conversation:
         keys: Range | None = whole
         while keys is not None:
-            response = yield from self._ask(keys, kept=False)
+            response = yield from self._ask(leaf, keys, kept=False)
             if response is None:
                 raise PeerProtocolError("a response to PIECES may be null only for kept sums")
             borders, theirs = response
@@ -157,20 +161,18 @@ class Comparison:
             after = rows[-1][0]
             yield Rest()
 
-    def _ask(self, keys: Range, *, kept: bool) -> Generator[Step, Any, tuple[list[bytes], list[int]] | None]:
+    def _ask(self, leaf: int, keys: Range, *, kept: bool) -> Generator[Step, Any, messages.PiecesResponse | None]:
         """Return the borders and sums that the peer has in a range; see `pieces_response`."""
-        match (yield Ask(self.peer, Op.PIECES, [self.partition, self.leaf, keys.after or None, keys.last, kept])):
-            case None:
-                return None
-            case [list(borders), list(sums)] if (
-                sums
-                and len(sums) - len(borders) in ((1,) if kept else (0, 1))
-                and all(map(is_uint, sums))
-                and all(isinstance(key, bytes) and (keys.last is None or key <= keys.last) for key in borders)
-                and all(one < other for one, other in zip([keys.after, *borders], borders, strict=False))
-            ):
-                return borders, sums
-        raise PeerProtocolError("a response to PIECES must be [borders, sums], in the order of the keys")
+        response = yield from Ask(self.peer, messages.Pieces(self.partition, leaf, keys.after or None, keys.last, kept))
+        if response is None:
+            return None
+        borders, sums = response
+        if not sums or len(sums) - len(borders) not in ((1,) if kept else (0, 1)):
+            raise PeerProtocolError("a response to PIECES must have a sum for each part")
+        is_ascending = all(one < other for one, other in pairwise([keys.after, *borders]))
+        if not is_ascending or (keys.last is not None and max(borders, default=b"") > keys.last):
+            raise PeerProtocolError("the borders in a response to PIECES must ascend within the range")
+        return response
 
 
 def _common_parts(

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from dynafast import messages
 from dynafast._ext.data.merkle import differing
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
@@ -25,8 +26,7 @@ from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.repair.pieces import Comparison, Range, is_sparse
 from dynafast.core.repair.responses import records_of
-from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RefusedError
-from dynafast.protocol import Op
+from dynafast.errors import CorruptRecordError, DynafastError, RefusedError
 
 LEAVES = 256
 LEAF_DEPTH = 2
@@ -59,13 +59,13 @@ def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -
     Raises:
         NotReadyError: one of the trees is not built yet. DynafastError: the peer did not respond, or refused.
     """
-    theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES])
+    theirs = yield from Ask(peer, messages.Tree(partition, LEAF_DEPTH, 0, LEAVES))
     ours = task.cluster.replica.trees.level(partition, LEAF_DEPTH, 0, LEAVES)
     if ours is None:
         raise NotReadyError("the tree of the partition is being built here")
     if theirs is None:
         raise NotReadyError(f"the tree of the partition is being built at {peer.name}")
-    leaves = _differing(ours, theirs)
+    leaves = differing(ours, theirs)
     found: dict[bytes, int] = {}
 
     def take(comparison: Comparison, keys: Range) -> Conversation:
@@ -105,7 +105,7 @@ def push(task: BackgroundTask, peer: Peer, partition: int) -> Conversation:
     Raises:
         NotReadyError: one of the trees is not built yet. RefusedError: the peer could not take a record into a seat.
     """
-    theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES])
+    theirs = yield from Ask(peer, messages.Tree(partition, LEAF_DEPTH, 0, LEAVES))
     ours = task.cluster.replica.trees.level(partition, LEAF_DEPTH, 0, LEAVES)
     if ours is None or theirs is None:
         raise NotReadyError("a tree of the partition is being built")
@@ -123,7 +123,7 @@ def push(task: BackgroundTask, peer: Peer, partition: int) -> Conversation:
             yield from _give(task, peer, partition, give)
             give.clear()
 
-    for leaf in _differing(ours, theirs):
+    for leaf in differing(ours, theirs):
         few, over = task.cluster.replica.trees.keys(partition, leaf, b"", FEW + 1)
         comparison = Comparison(task.cluster, peer, partition, leaf)
         yield from gather([key for key, _ in few]) if over else comparison.narrow(partial(send, comparison))
@@ -138,9 +138,7 @@ def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -
             raise DynafastError("a record of this node is corrupt: it must be repaired first")
         left = packed.left
         if packed.items:
-            merged = yield Ask(peer, Op.MERGE, [partition, packed.epoch, packed.records()])
-            if not isinstance(merged, list) or len(merged) != len(packed.items):
-                raise PeerProtocolError("a response to MERGE must have one item for each record")
+            merged = yield from Ask(peer, messages.Merge(partition, packed.epoch, packed.records()))
             if None in merged:
                 raise RefusedError(f"{peer.name} could not store a record as a replica", code="no-seat")
 
@@ -161,9 +159,9 @@ def _take_page(
     tries = 0
     while wanted:
         asked = wanted[:MESSAGE_RECORDS_MAX]
-        response = yield Ask(peer, Op.READ, [partition, asked, replica.epoch])
+        response = yield from Ask(peer, messages.Read(partition, asked, replica.epoch))
         number, records = records_of(response, asked)
-        passed.size += sum(len(item) for item in response[1] if item)
+        passed.size += sum(len(item) for item in response[1] if isinstance(item, bytes))
         if number < replica.epoch:  # GC may have deleted these records since the peer read them
             tries += 1
             if tries >= TRIES_MAX:
@@ -187,9 +185,3 @@ def _take_page(
 def _skip(task: BackgroundTask, peer: Peer, key: bytes) -> None:
     """Report a corrupt record, which is skipped so that it does not hold up the partition. It is repaired later."""
     task.runner.trace("transfer.skipped", key=key[:72], source=peer.name)
-
-
-def _differing(ours: bytes, theirs: object) -> list[int]:
-    if not isinstance(theirs, bytes) or len(theirs) != len(ours):
-        raise PeerProtocolError("a response to TREE must be bytes, 8 for each hash, or null")
-    return differing(ours, theirs)

@@ -17,8 +17,8 @@ update. Each region has homes of its own, so only the members of this node's reg
 """
 
 from enum import IntEnum
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Responses
@@ -26,9 +26,8 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.doubt import LEASE_NS
 from dynafast.core.health.hint_reports import HintReports
-from dynafast.errors import BadRequestError, DynafastError, NotReachedError
+from dynafast.errors import DynafastError, NotReachedError
 from dynafast.limits import HOME_CLAIM_MAX_MS, RANK_ONCE_FORMAT
-from dynafast.protocol import Op, is_uint
 
 PATIENCE_NS = HOME_CLAIM_MAX_MS * 1_000_000  # also how long the writes of the previous home may take to arrive
 
@@ -59,12 +58,12 @@ class Handover(BackgroundTask):
         self._claims: dict[int, int] = {}  # partition -> since when
         self._new: dict[int, int] = {}  # likewise
         self._unopposed: set[int] = set()  # the claims in the HOME requests in flight to which nobody has objected
-        self._responses: Responses | None = None  # to the latest of those requests
+        self._responses: Responses[list[int]] | None = None  # to the latest of those requests
         self._started_ns: int | None = None
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.HOME: self._respond}
+        return messages.Home.served_by(self._respond)
 
     def changed(self, _partitions: set[int]) -> None:
         """See `Component`."""
@@ -145,23 +144,20 @@ class Handover(BackgroundTask):
         peers = [peer for peer in self.cluster.local_view.peers if peer.usable and not peer.me]
         claims = sorted(self._claims)
         self._unopposed = set(claims)
-        requests = {peer: [claims] for peer in peers}
-        self._responses = self.runner.ask_all(Op.HOME, requests, HOME_CLAIM_MAX_MS, self._conclude, heard=self._hear)
+        requests = dict.fromkeys(peers, messages.Home(claims))
+        self._responses = self.runner.ask_all(requests, HOME_CLAIM_MAX_MS, self._conclude, heard=self._hear)
 
-    def _hear(self, peer: Peer, objections: Any, _error: DynafastError | None) -> None:
-        if _are_partitions(objections):
+    def _hear(self, peer: Peer, objections: list[int] | None, _error: DynafastError | None) -> None:
+        if objections is not None:
             self._unopposed.difference_update(objections)
         elif peer.usable:
             self._unopposed.clear()
 
-    def _conclude(self, _responses: Responses) -> None:
+    def _conclude(self, _responses: Responses[list[int]]) -> None:
         self._grant(set(self._unopposed))
 
-    def _respond(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """HOME [partitions] -> those of them to which this node objects."""
-        if not _are_partitions(fields[0]):
-            raise BadRequestError("HOME must have a list of partitions")
-        connection.reply(id, sorted(self._objections().intersection(fields[0])))
+    def _respond(self, connection: Connection, id: int, request: messages.Home) -> None:
+        request.reply(connection, id, sorted(self._objections().intersection(request.partitions)))
 
     def _objections(self) -> set[int]:
         if self.runner.requests.enabled_format >= RANK_ONCE_FORMAT:
@@ -169,7 +165,7 @@ class Handover(BackgroundTask):
         return self._own | self.runner.requests.updating()
 
 
-def _skip_unreachable(responses: Responses) -> None:
+def _skip_unreachable(responses: Responses[list[int]]) -> None:
     """Stop waiting for the members that have become unreachable since they were asked."""
     for peer in [peer for peer in responses.awaited if not peer.usable]:
         responses.add(peer, None, NotReachedError(f"{peer.name} cannot be reached"))
@@ -177,7 +173,3 @@ def _skip_unreachable(responses: Responses) -> None:
 
 def _overdue(since: dict[int, int], now_ns: int) -> set[int]:
     return {partition for partition, since_ns in since.items() if now_ns - since_ns >= PATIENCE_NS}
-
-
-def _are_partitions(field: object) -> bool:
-    return isinstance(field, list) and all(map(is_uint, field))

@@ -15,21 +15,21 @@ from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import AskAll, Conversation, Conversations, Step
-from dynafast.core.background.responses import Respond, Responses
+from dynafast.core.background.responses import Respond
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.timekeeper import Timekeeper
-from dynafast.errors import BadRequestError, DynafastError, OverloadedError, StoreError
-from dynafast.protocol import Op, Status, is_uint
+from dynafast.errors import DynafastError, OverloadedError, StoreError
+from dynafast.messages import Statement
+from dynafast.protocol import Op, Status
 
 FRESH_NS = 1_000_000_000  # a result is reused for so long, which bounds the syncs that clients can cause
 RESPONSE_MS = 2_000
 WAITING_MAX = 1024  # clients
-
-Statement = dict[str, Any]  # of one member, in one step
 
 
 class Horizon(RequestHandler):
@@ -44,12 +44,12 @@ class Horizon(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.HORIZON: self._horizon, Op.PROMISE: self._promise}
+        return messages.Horizon.served_by(self._horizon) | messages.Promise.served_by(self._promise)
 
     # ---- the node that a client asks
 
-    def _horizon(self, connection: Connection, id: int, _fields: list[Any]) -> None:
-        """HORIZON [] -> {time_ms, era, replicas}. The first two are null if there is no horizon now."""
+    def _horizon(self, connection: Connection, id: int, _request: messages.Horizon) -> None:
+        """Respond with the horizon's time and era. Both are null if there is no horizon now."""
         if len(self._waiting) >= WAITING_MAX:
             raise OverloadedError("too many requests wait for the horizon")
         self._waiting.append((connection, id))
@@ -75,35 +75,34 @@ class Horizon(RequestHandler):
             return
         if not is_calm(self.cluster):
             return
-        promises = yield from self._ask_all(peers, "time")
-        if not all(agrees(promise, own) and is_uint(promise.get("time_ms")) for promise in promises):
+        promises = yield from self._ask_all(peers, messages.Promise("time"))
+        if not all(agrees(promise, own) and "time_ms" in promise for promise in promises):
             return
-        reports = yield from self._ask_all(peers, "hints")
+        reports = yield from self._ask_all(peers, messages.Promise("hints"))
         if all(agrees(report, own) and is_drained(report) for report in reports):
             self._found = lowest(promises) - 1, own["era"]
 
     def _members(self) -> list[Peer]:
         return list(self.cluster.view.peers)
 
-    def _ask_all(self, peers: list[Peer], step: str) -> Generator[Step, Any, list[Statement]]:
-        """Have all members take a step at once. The statement of one that has failed is empty."""
-        responses: Responses = yield AskAll(Op.PROMISE, {peer: [step] for peer in peers}, own=partial(self._take, step))
-        return [result if isinstance(result := responses.results.get(peer), dict) else {} for peer in peers]
+    def _ask_all(self, peers: list[Peer], request: messages.Promise) -> Generator[Step, Any, list[Statement]]:
+        """Have all members take a step at once. Raises DynafastError if one fails."""
+        responses = yield from AskAll(dict.fromkeys(peers, request), own=partial(self._take, request))
+        if responses.problem is not None:
+            raise DynafastError(responses.problem)
+        return list(responses.results.values())
 
     # ---- every member
 
-    def _promise(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """PROMISE [step] -> {members, era}, with `time_ms` for the step ``time``, and `hints` for ``hints``."""
-        if fields[0] not in ("time", "hints"):
-            raise BadRequestError("PROMISE must be [time or hints]")
-        self._take(fields[0], lambda statement, _error: connection.reply(id, statement))
+    def _promise(self, connection: Connection, id: int, request: messages.Promise) -> None:
+        self._take(request, lambda statement, _error: connection.reply(id, statement))
 
-    def _take(self, step: str, respond: Respond) -> None:
+    def _take(self, request: messages.Promise, respond: Respond[Statement]) -> None:
         statement = self._statement()
-        if step == "hints":
+        if request.step == "hints":
             respond(statement | {"hints": bool(self.cluster.replica.hints.pending)}, None)
         elif self.cluster.clock.verified:
-            promise = statement | {"time_ms": self.cluster.clock.steady_ms}
+            promise: Statement = statement | {"time_ms": self.cluster.clock.steady_ms}
             self._save_clock(partial(respond, promise, None), partial(respond, statement, None))
         else:
             respond(statement, None)
@@ -142,4 +141,4 @@ def is_drained(report: Statement) -> bool:
 
 def lowest(promises: list[Statement]) -> int:
     """Return the time before which no member will respond again."""
-    return min(int(promise["time_ms"]) for promise in promises)
+    return min(promise["time_ms"] for promise in promises)

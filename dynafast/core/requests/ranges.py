@@ -1,8 +1,8 @@
 """Checks RANGE, SLOPPY_RANGE and SLICE, and passes them to the request path (`dynafast._ext.request.ranges`)."""
 
-from functools import partial
 from typing import Any
 
+from dynafast import messages
 from dynafast._ext.keys import item_key, item_start
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.page import cursor_name
@@ -39,18 +39,14 @@ class Ranges(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {
-            Op.RANGE: partial(self._range, Op.RANGE),
-            Op.SLOPPY_RANGE: partial(self._range, Op.SLOPPY_RANGE),
-            Op.SLICE: self._slice,
-        }
+        ranges = messages.Range.served_by(self._range) | messages.SloppyRange.served_by(self._range)
+        return ranges | messages.Slice.served_by(self._slice)
 
-    def _range(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _range(self, connection: Connection, id: int, request: messages.Range) -> None:
         """RANGE [key, options] -> [rows, cursor, time, replicas]. SLOPPY_RANGE adds the number of fallbacks."""
-        key, options = fields[0], _checked(fields[1])
-        if not isinstance(key, bytes):
-            raise BadRequestError("the key must be a byte string")
-        if op is Op.SLOPPY_RANGE and any(options.get(name) for name in ("atomic", "majority", "pr")):
+        key = request.key
+        options = _checked(request.options or {})
+        if request.op is Op.SLOPPY_RANGE and any(options.get(name) for name in ("atomic", "majority", "pr")):
             raise BadRequestError("options atomic, majority and pr exclude fallbacks: send RANGE, not SLOPPY_RANGE")
         if connection.prefix:
             options = _permitted(key, options, connection.prefix)
@@ -67,7 +63,7 @@ class Ranges(RequestHandler):
             need = max(need, majority(facts.local_replicas))
         self.cluster.clock.observe(options.get("time", 0))
         span, timeout_ms = self._span(stored, options), options.get("timeout", TIMEOUT_DEFAULT_MS)
-        self.runner.requests.read_range(connection, id, span, need, timeout_ms, [op.value, key, options])
+        self.runner.requests.read_range(connection, id, span, need, timeout_ms, [request.op.value, key, options])
 
     def _span(self, stored: bytes, options: dict[str, Any]) -> Span:
         """Return the span that the bounds, the prefix and the cursor leave."""
@@ -86,23 +82,16 @@ class Ranges(RequestHandler):
             stored, start, stop, reverse, options.get("limit", RANGE_MAX_COUNT), options.get("bytes", PAGE_SIZE)
         )
 
-    def _slice(self, connection: Connection, id: int, fields: list[Any]) -> None:
+    def _slice(self, connection: Connection, id: int, request: messages.Slice) -> None:
         """SLICE [key, start, stop, reverse, limit, bytes, digest] -> [seats, epoch, complete, rows or true]."""
-        match fields:
-            case [bytes(key), bytes(start), bytes() | None as stop, bool(reverse), int(limit), int(size), digest] if (
-                0 < item_start(key) == len(key) and 0 < limit <= RANGE_MAX_COUNT and 0 < size <= RANGE_MAX
-            ):
-                self.runner.requests.read_slice(connection, id, Span(key, start, stop, reverse, limit, size), digest)
-            case _:
-                raise BadRequestError("SLICE must be [key, start, stop or null, reverse, limit, bytes, digest or null]")
+        if not 0 < item_start(request.key) == len(request.key):
+            raise BadRequestError("the key of a SLICE must be what the stored keys of its items begin with")
+        span = Span(request.key, request.start, request.stop, request.reverse, request.limit, request.size)
+        self.runner.requests.read_slice(connection, id, span, request.digest)
 
 
-def _checked(options: object) -> dict[str, Any]:
+def _checked(options: messages.Map) -> dict[str, Any]:
     """Return the options of a RANGE without those that are null. Raises RequestError."""
-    if options is None:
-        return {}
-    if not isinstance(options, dict):
-        raise BadRequestError("options must be a map or null")
     given = {name: value for name, value in options.items() if value is not None}
     for name, value in given.items():
         if name in _NUMBERS:

@@ -1,7 +1,7 @@
 """Which stored keys a scan lists, given the prefix that it asks for and the token of its caller."""
 
 from dynafast._ext.keys import item_key, items_prefix
-from dynafast.errors import AccessDeniedError, BadRequestError
+from dynafast.errors import AccessDeniedError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, RESERVED_PREFIX, database_prefix
 
 # What precedes the user's key in a stored key: a mark for each Redis database, of which the last is also that of
@@ -27,13 +27,8 @@ def narrowed_items(wanted: bytes, prefix: bytes) -> bytes:
     return _narrowed(wanted, [mark + allowed for allowed in item_prefixes(prefix)])
 
 
-def visible_prefix(wanted: object, prefix: bytes | None) -> bytes:
-    """Do as `narrowed` for a request that applies one prefix to the names of all kinds of key.
-
-    *wanted* is the request's field as it arrived. Raises BadRequestError unless it is a byte string.
-    """
-    if not isinstance(wanted, bytes):
-        raise BadRequestError("the prefix must be a byte string")
+def visible_prefix(wanted: bytes, prefix: bytes | None) -> bytes:
+    """Do as `narrowed` for a request that applies one prefix to the names of all kinds of key."""
     return _narrowed(wanted, [prefix or b""])
 
 

@@ -17,6 +17,7 @@ from collections.abc import Generator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from dynafast import messages
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.listing import compare_rows, live_keys, read_rows
 from dynafast._ext.data.record import Record, seal_context
@@ -35,12 +36,11 @@ from dynafast.errors import (
     CorruptRecordError,
     DynafastError,
     OverloadedError,
-    PeerProtocolError,
     RefusedError,
     UnavailableError,
 )
 from dynafast.limits import ITEMS_FORMAT
-from dynafast.protocol import Op, cursor_at, is_uint
+from dynafast.protocol import cursor_at
 from dynafast.storage.interface import SCAN_SIZE, partition_range
 
 SCANS_MAX = 8  # requests at once
@@ -86,7 +86,11 @@ class Scans(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.SCAN: self._scan, Op.SAME: self._same, Op.LIST: self._list}
+        return (
+            messages.Scan.served_by(self._scan)
+            | messages.Same.served_by(self._same)
+            | messages.List.served_by(self._list)
+        )
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
         """See `BackgroundTask`."""
@@ -94,29 +98,16 @@ class Scans(BackgroundTask):
 
     # ---- one replica
 
-    def _same(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """SAME [partition, root] -> [whether the root of this node is equal, seats served as bits]."""
-        match fields:
-            case [partition, root] if (
-                is_uint(partition) and partition < self.cluster.facts.partitions and is_uint(root)
-            ):
-                pass
-            case _:
-                raise PeerProtocolError("SAME must be [partition, root]")
-        connection.reply(id, [self.cluster.replica.trees.root(partition) == root, self.cluster.view.own[partition]])
+    def _same(self, connection: Connection, id: int, request: messages.Same) -> None:
+        self.cluster.check_partition(request.partition)
+        is_same = self.cluster.replica.trees.root(request.partition) == request.root
+        request.reply(connection, id, (is_same, self.cluster.view.own[request.partition]))
 
-    def _list(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """LIST [partition, after or null, prefix] -> [seats, last or null, examined, rows]."""
-        match fields:
-            case [partition, None | bytes() as after, bytes(prefix)] if (
-                is_uint(partition) and partition < self.cluster.facts.partitions
-            ):
-                pass
-            case _:
-                raise PeerProtocolError("LIST must be [partition, after or null, prefix]")
-        listed, _ = self._read(partition, after or b"", prefix, READ_COUNT)
-        rows = [[key, digest, live] for key, (digest, live) in listed.rows.items()]
-        connection.reply(id, [self.cluster.view.own[partition], listed.last, listed.examined, rows])
+    def _list(self, connection: Connection, id: int, request: messages.List) -> None:
+        self.cluster.check_partition(request.partition)
+        listed, _ = self._read(request.partition, request.after or b"", request.prefix, READ_COUNT)
+        rows = [(key, digest, live) for key, (digest, live) in listed.rows.items()]
+        request.reply(connection, id, (self.cluster.view.own[request.partition], listed.last, listed.examined, rows))
 
     def _read(self, partition: int, after: bytes, prefix: bytes, count: int) -> tuple[Listed, int]:
         """Return what this node has among its next *count* records, and how many bytes of values it has read for that.
@@ -146,12 +137,12 @@ class Scans(BackgroundTask):
 
     # ---- one request
 
-    def _scan(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """SCAN [options] -> {"keys": [...], "cursor": bytes or null, "replicas": R}."""
+    def _scan(self, connection: Connection, id: int, request: messages.Scan) -> None:
         if self.cluster.clock.ahead:  # it would leave out every value with a TTL
             raise RefusedError("the saved time of this node is in the future: see dynafast status", code="clock-ahead")
         data_format = self.runner.requests.stored_format
-        wanted = select(fields[0], self.cluster.facts, token_prefix=connection.prefix, data_format=data_format)
+        options = request.options or messages.ScanOptions()
+        wanted = select(options, self.cluster.facts, token_prefix=connection.prefix, data_format=data_format)
         if self._conversations.full or connection.unsent > SIZE_MAX:
             raise OverloadedError("too many scans are in progress", {"retry_after_ms": RETRY_AFTER_MS})
         self._conversations.respond(connection, id, self._page(connection, wanted))
@@ -262,7 +253,7 @@ class Scans(BackgroundTask):
             try:
                 seats = 0 if root is None else (yield from self._seats_if_same(peer, partition, root))
                 if not seats:
-                    seats, listed = _listed((yield Ask(peer, Op.LIST, [partition, after or None, prefix])))
+                    seats, listed = _listed((yield from Ask(peer, messages.List(partition, after or None, prefix))))
                     if seats:  # else the node has given its seat away meanwhile
                         responses.append((peer, listed))
                 votes.append((peer.host, seats))
@@ -300,13 +291,10 @@ class Scans(BackgroundTask):
     def _seats_if_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, int]:
         """Return the seats of *peer* if its tree of the partition has the same *root*, and otherwise 0."""
         try:
-            response = yield Ask(peer, Op.SAME, [partition, root])
+            is_same, seats = yield from Ask(peer, messages.Same(partition, root))
         except RefusedError:  # a node of release 0.1 does not know the operation
             return 0
-        match response:
-            case [bool(same), seats] if is_uint(seats):
-                return seats if same else 0
-        raise PeerProtocolError("a response to SAME must be [same, seats]")
+        return seats if is_same else 0
 
     def _merged(
         self, partition: int, responses: list[tuple[Peer, Listed]], last: bytes | None, wanted: Selection
@@ -345,7 +333,7 @@ class Scans(BackgroundTask):
         found: list[tuple[bytes, Record]] = []
         while keys:
             asked = keys[:MESSAGE_RECORDS_MAX]
-            response = yield Ask(peer, Op.READ, [partition, asked, replica.epoch])
+            response = yield from Ask(peer, messages.Read(partition, asked, replica.epoch))
             _, records = records_of(response, asked)
             for key, record in records:
                 if record is None:
@@ -360,18 +348,8 @@ class Scans(BackgroundTask):
         return [key, record.shown_at(self.runner.requests.time), context]
 
 
-def _listed(response: object) -> tuple[int, Listed]:
+def _listed(response: messages.ListResponse) -> tuple[int, Listed]:
     """Return the seats that a node serves, and what it lists."""
-    match response:
-        case [seats, None | bytes() as last, examined, [*items]] if is_uint(seats) and is_uint(examined):
-            rows: dict[bytes, tuple[int, bool]] = {}
-            for item in items:
-                match item:  # patterns like `bytes(key)` would take seven times as long
-                    case [key, digest, live] if (
-                        isinstance(key, bytes) and len(key) > 8 and is_uint(digest) and isinstance(live, bool)
-                    ):
-                        rows[key] = digest, live
-                    case _:
-                        raise PeerProtocolError("a response to LIST must have rows of [object key, digest, live]")
-            return seats, Listed(last, examined, rows, LISTED_SIZE * sum(map(is_atomic_key, rows)), {})
-    raise PeerProtocolError("a response to LIST must be [seats, last, examined, rows]")
+    seats, last, examined, items = response
+    rows = {key: (digest, live) for key, digest, live in items}
+    return seats, Listed(last, examined, rows, LISTED_SIZE * sum(map(is_atomic_key, rows)), {})

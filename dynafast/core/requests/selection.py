@@ -2,15 +2,16 @@
 
 from dataclasses import dataclass
 
+from msgspec import UNSET
+
 from dynafast._ext.keys import item_start
 from dynafast._ext.request.counting import majority, overlapping
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.requests.rights import ITEM_MARKS, item_prefixes, narrowed, narrowed_items, stored_prefixes
 from dynafast.errors import BadRequestError
 from dynafast.limits import ITEMS_FORMAT, KEY_MAX
-from dynafast.protocol import ATOMIC_PREFIX, cursor_at, cursor_parts, is_uint, partition_at
-
-OPTIONS = ("prefix", "cursor", "values", "r", "atomic", "items")
+from dynafast.messages import ScanOptions
+from dynafast.protocol import ATOMIC_PREFIX, cursor_at, cursor_parts, partition_at
 
 Place = tuple[int, bytes]  # a partition, and the object key above which a scan continues there
 
@@ -69,21 +70,18 @@ class Selection:
         return last[:8] + bytes(head) + (bytes([final - 1]) + b"\xff" * KEY_MAX if final else b"")
 
 
-def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, data_format: int) -> Selection:
+def select(options: ScanOptions, facts: ClusterFacts, *, token_prefix: bytes | None, data_format: int) -> Selection:
     """Return what the options of a SCAN select.
 
     Raises:
-        BadRequestError: they are malformed. AccessDeniedError: the token allows none of the keys.
+        BadRequestError: they are invalid. AccessDeniedError: the token allows none of the keys.
     """
-    options = {} if options is None else options
-    if not isinstance(options, dict) or not options.keys() <= set(OPTIONS):
-        raise BadRequestError(f"the options of SCAN must be null, or a map with only {', '.join(OPTIONS)}")
-    prefix = options.get("prefix", b"")
-    values, read, listed = (options.get(name, False) for name in ("values", "atomic", "items"))
-    if not isinstance(prefix, bytes) or len(prefix) > KEY_MAX:
+    prefix = options.prefix
+    values = options.values
+    read = options.atomic
+    listed = options.items is True
+    if len(prefix) > KEY_MAX:
         raise BadRequestError(f"the prefix must be a byte string of at most {KEY_MAX} bytes")
-    if not all(isinstance(flag, bool) for flag in (values, read, listed)):
-        raise BadRequestError("values, atomic and items must be booleans")
     need = _quorum(options, facts, atomic=read, only_atomic=prefix.startswith(ATOMIC_PREFIX))
     if values and prefix.startswith(ATOMIC_PREFIX):
         raise BadRequestError("a scan cannot return the values of atomic keys: read each key")
@@ -93,7 +91,7 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
         raise BadRequestError("a scan of atomic keys cannot list items: use the prefix of atomic items")
     if token_prefix is not None:
         prefix = (narrowed_items if only_items else narrowed)(prefix, token_prefix)
-    old_export = values and read and "items" not in options and not only_items
+    old_export = values and read and options.items is UNSET and not only_items
     items = (prefix,) if only_items else item_prefixes(prefix) if listed or old_export else ()
     items += tuple(ATOMIC_PREFIX + one for one in items if read)
     return Selection(
@@ -105,14 +103,15 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
         bounded=token_prefix is not None,
         items=items if has_items else None,
         old_export=old_export,
-        start=_place(options.get("cursor"), facts),
+        start=_place(options.cursor, facts),
     )
 
 
-def _quorum(options: dict[str, object], facts: ClusterFacts, *, atomic: bool, only_atomic: bool) -> int:
+def _quorum(options: ScanOptions, facts: ClusterFacts, *, atomic: bool, only_atomic: bool) -> int:
     """Return how many replicas must respond, which is enough for each kind of key that the scan lists."""
-    need = options.get("r", 1 if only_atomic else facts.read_quorum)
-    if not is_uint(need) or not 1 <= need <= facts.replicas:
+    default = 1 if only_atomic else facts.read_quorum
+    need = default if options.r is UNSET else options.r
+    if not 1 <= need <= facts.replicas:
         raise BadRequestError(f"r must be in 1..{facts.replicas}")
     return max(need, atomic_quorum(facts)) if atomic or only_atomic else need
 
@@ -126,10 +125,10 @@ def atomic_quorum(facts: ClusterFacts) -> int:
     return agreed if facts.regions else overlapping(agreed, facts.replicas)
 
 
-def _place(cursor: object, facts: ClusterFacts) -> Place:
+def _place(cursor: bytes | None, facts: ClusterFacts) -> Place:
     if cursor is None:
         return 0, b""
-    if isinstance(cursor, bytes) and cursor == cursor_at(facts.cluster, *cursor_parts(cursor)):
+    if cursor == cursor_at(facts.cluster, *cursor_parts(cursor)):
         partition, after = cursor_parts(cursor)
         position = int.from_bytes(after[:8], "big")
         if partition < facts.partitions and (

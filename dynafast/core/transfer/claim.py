@@ -14,9 +14,10 @@ from collections.abc import Collection, Generator
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from dynafast import messages
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.conversation import Ask
+from dynafast.core.background.conversation import Ask, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
@@ -25,11 +26,9 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.reachability import may_seat
 from dynafast.core.repair.corrupt_records import NOBODY
-from dynafast.errors import DynafastError, PeerProtocolError, StoreError
-from dynafast.protocol import Op, is_uint
+from dynafast.errors import DynafastError, StoreError
 from dynafast.storage.interface import Batch
 
-CLAIMS_MAX = 256  # in one message
 STALE_NS = 20_000_000_000  # a consent lapses when the claimant has not asked for it again for this long
 CONSENT_NS = STALE_NS // 2  # a claimant takes the seat within this time after it asked
 LOOK_NS = 1_000_000_000
@@ -52,7 +51,7 @@ class Claim(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.CLAIM: self._claim, Op.UNCLAIM: self._unclaim}
+        return messages.Claim.served_by(self._claim) | messages.Unclaim.served_by(self._unclaim)
 
     def granted(self, partition: int) -> bool:
         """Whether another node claims a seat of *partition* with this node's consent."""
@@ -84,34 +83,17 @@ class Claim(BackgroundTask):
                 del self._grants[place]
                 self._asked_ns.pop(place, None)
 
-    def _unclaim(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """UNCLAIM [[[partition, seat], ...]] -> null: the asker revokes its claims to these seats."""
-        match fields:
-            case [[*places]] if len(places) <= CLAIMS_MAX and all(
-                isinstance(place, list) and len(place) == 2 and all(map(is_uint, place)) for place in places
-            ):
-                pass
-            case _:
-                raise PeerProtocolError(f"UNCLAIM must list at most {CLAIMS_MAX} [partition, seat]")
+    def _unclaim(self, connection: Connection, id: int, request: messages.Unclaim) -> None:
         asker = connection.peer
-        self._forget({(p, seat) for p, seat in places if self._grants.get((p, seat), (b"", 0))[0] == asker})
+        self._forget({(p, seat) for p, seat in request.places if self._grants.get((p, seat), (b"", 0))[0] == asker})
         self.runner.after_sync(lambda: connection.reply(id, None))
 
-    def _claim(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """CLAIM [[[partition, seat, k], ...], removals] -> [[refusal, seats, keeps], ...].
-
-        *refusal* is null if this node consents, else the id that `_refusal` returns. *seats* are those of the partition
-        that this node serves, as bits. *keeps* says whether this node keeps any records of the partition.
-        """
-        match fields:
-            case [[*listed], removals] if len(listed) <= CLAIMS_MAX:
-                claims = self.cluster.seats.from_wire(listed)
-                self.runner.component(Gossip).check_heard(connection.peer, removals)
-            case _:
-                raise PeerProtocolError(f"CLAIM must list at most {CLAIMS_MAX} [partition, seat, k]")
+    def _claim(self, connection: Connection, id: int, request: messages.Claim) -> None:
+        claims = self.cluster.seats.from_wire(request.claims)
+        self.runner.component(Gossip).check_heard(connection.peer, request.removals)
         cluster = self.cluster
         asker = connection.peer
-        response: list[list[object]] = []
+        response: list[messages.Consent] = []
         fresh: dict[tuple[int, int], tuple[bytes, int]] = {}
         for partition, seat, k in claims:
             place = (partition, seat)
@@ -120,14 +102,14 @@ class Claim(BackgroundTask):
                 fresh[place] = (asker, k)
                 self._asked_ns[place] = self.runner.now_ns
             keeps = cluster.replica.mode(partition) != MODE_NONE
-            response.append([refusal, cluster.view.own[partition], keeps])
+            response.append((refusal, cluster.view.own[partition], keeps))
         batch = Batch()
         for place, (claimant, k) in sorted(fresh.items()):
             if self._grants.get(place) != (claimant, k):
                 identity.put_grant(batch, *place, claimant, k)
         cluster.write(batch)
         self._grants.update(fresh)
-        self.runner.after_sync(lambda: connection.reply(id, response))
+        self.runner.after_sync(lambda: request.reply(connection, id, response))
 
     def _refusal(self, asker: bytes, place: tuple[int, int], k: int) -> bytes | None:
         """Return None if *asker* may have the seat, else the id of the node that has or claims it.
@@ -200,7 +182,7 @@ class Consents:
     obstacle: str | None = None
 
 
-def claim(cluster: ClusterState, seats: list[Seat], asked: Asked) -> Generator[Ask, Any, list[Consents]]:
+def claim(cluster: ClusterState, seats: list[Seat], asked: Asked) -> Generator[Step, Any, list[Consents]]:
     """Ask all nodes concerned for their consent to take *seats*, and return the outcome for each.
 
     Raises:
@@ -216,17 +198,17 @@ def claim(cluster: ClusterState, seats: list[Seat], asked: Asked) -> Generator[A
         peer, conceded = cluster.peers[id], []
         if not (unopposed := [seat for seat in seats if outcomes[seat].obstacle is None]):
             break
-        response = yield Ask(peer, Op.CLAIM, [[list(seat) for seat in unopposed], removals])
-        for seat, (refusal, served, keeps) in zip(unopposed, _verdicts(response, len(unopposed)), strict=True):
+        response = yield from Ask(peer, messages.Claim(unopposed, removals))
+        for seat, (refusal, served, keeps) in zip(unopposed, response, strict=True):
             outcome = outcomes[seat]
             outcome.stated |= served
             outcome.keepers += [id] if keeps else []
             if refusal is not None:
                 outcome.obstacle = f"{peer.name} does not consent to the claim of a seat yet"
                 if refusal not in {id, *outcome.holders} and refusal < cluster.own.id:  # the smaller id goes first
-                    conceded.append([seat.partition, seat.seat])
+                    conceded.append((seat.partition, seat.seat))
         for consenter in asked.needed if conceded else ():
-            yield Ask(cluster.peers[consenter], Op.UNCLAIM, [conceded])
+            yield from Ask(cluster.peers[consenter], messages.Unclaim(conceded))
     for outcome in outcomes.values():
         outcome.keepers = [peer.id for peer in best_first(cluster.peers[id] for id in outcome.keepers)]
         if outcome.obstacle is None and outcome.stated != (1 << cluster.facts.replicas) - 1:
@@ -242,16 +224,3 @@ def _accounted(cluster: ClusterState, seat: Seat) -> int:
     for lost in (*cluster.seats.lost.get(partition, {}), *cluster.seats.vacant(partition), *given_up):
         stated |= 1 << lost
     return stated
-
-
-def _verdicts(response: object, count: int) -> list[list[Any]]:
-    if not (isinstance(response, list) and len(response) == count and all(map(_is_verdict, response))):
-        raise PeerProtocolError("a response to CLAIM must list [refusal, seats, keeps] for each seat")
-    return response
-
-
-def _is_verdict(row: object) -> bool:
-    match row:
-        case [None | bytes(), seats, bool()]:
-            return is_uint(seats)
-    return False

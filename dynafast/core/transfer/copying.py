@@ -1,11 +1,11 @@
 """The steps of a transfer that bring the records: 1, 2, 3 and 5 in `dynafast.core.transfer.receiver`."""
 
+from dynafast import messages
 from dynafast._ext.data.replica import MODE_NONE, MODE_PULLED
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.conversation import Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.cluster.sources import best_first
-from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import NotReadyError, Passed, catch_up, pull
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.progress import TransferProgress
@@ -93,8 +93,8 @@ class Copying:
         return next((peer.id for peer in peers if peer.link is not None), None)
 
     def _compare_roots(self, source: bytes, transfers: list[Transfer]) -> Conversation:
-        response = yield Ask(self._cluster.peers[source], Op.ROOTS, [[transfer.partition for transfer in transfers]])
-        for transfer, (theirs, _) in zip(transfers, roots_of(response, len(transfers)), strict=True):
+        roots = yield from Ask(self._cluster.peers[source], messages.Roots([one.partition for one in transfers]))
+        for transfer, (theirs, _) in zip(transfers, roots, strict=True):
             ours = self._cluster.replica.trees.root(transfer.partition)
             if ours is not None and ours == theirs:
                 if transfer.seat is None:

@@ -15,18 +15,20 @@ same batch writes them again. Every member must learn that version, so one batch
 whoever owns them.
 """
 
+from collections.abc import Generator
+from typing import Any
+
+from dynafast import messages
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE, MODE_PULLED
 from dynafast._ext.request.view import Peer
 from dynafast.backoff import Backoff
-from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest
+from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.epochs import follow_refusal
-from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import push
 from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.errors import DynafastError, StoreError
-from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 
 LOOK_NS = 100_000_000
@@ -163,9 +165,9 @@ class Drop(BackgroundTask):
             for partition in pushed:
                 seats[partition] |= stated[partition][1]
 
-    def _stated(self, peer: Peer, partitions: list[int]):  # type: ignore[no-untyped-def]  # a part of a conversation
-        response = yield Ask(peer, Op.ROOTS, [partitions])
-        return dict(zip(partitions, roots_of(response, len(partitions)), strict=True))
+    def _stated(self, peer: Peer, partitions: list[int]) -> Generator[Step, Any, dict[int, messages.Root]]:
+        roots = yield from Ask(peer, messages.Roots(partitions))
+        return dict(zip(partitions, roots, strict=True))
 
     def _clearance(self, partition: int) -> Batch:
         batch = Batch()

@@ -7,6 +7,7 @@ fetched, transfers gather before they ask for a seat, and again before they conf
 from collections.abc import Callable
 from functools import partial
 
+from dynafast import messages
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE
 from dynafast.core.background.conversation import RESPONSE_MS, Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
@@ -18,7 +19,6 @@ from dynafast.core.transfer.claim import CONSENT_NS, Asked, WaitError, asked_for
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.scheduler import Scheduler, Step, Transfer
 from dynafast.errors import InvariantViolation, StoreError
-from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 
 GATHER_NS = 500_000_000  # between two groups
@@ -74,7 +74,8 @@ class Seating:
 
     def _ask_owner(self, giver: bytes, transfers: list[Transfer]) -> Conversation:
         cluster, peer = self._cluster, self._cluster.peers[giver]
-        response = yield Ask(peer, Op.GIVE, [[one.partition for one in transfers], cluster.membership.removals()])
+        partitions = [transfer.partition for transfer in transfers]
+        response = yield from Ask(peer, messages.Give(partitions, cluster.membership.removals()))
         gifts = {seat.partition: seat for seat in reversed(cluster.seats.from_wire(response))}
         for transfer in transfers:
             gift = gifts.get(transfer.partition)
@@ -112,7 +113,7 @@ class Seating:
         cluster, (partition, seat, _) = self._cluster, transfer.claimed
         transfer.claimed = None
         for id in sorted({*cluster.seats.holders(partition), *cluster.targets(partition)} - {cluster.own.id}):
-            self._runner.call(cluster.peers[id], Op.UNCLAIM, [[[partition, seat]]], RESPONSE_MS)
+            self._runner.call(cluster.peers[id], messages.Unclaim([(partition, seat)]), RESPONSE_MS)
 
     def confirm(self, transfers: list[Transfer]) -> None:
         """Ask for consents once more before a claimed seat is taken: they may have lapsed during a long comparison."""

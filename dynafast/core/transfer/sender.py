@@ -18,8 +18,8 @@ Rules that this file owns (docs/internals/architecture.md, "Seats and quorums"):
 """
 
 from functools import partial
-from typing import Any
 
+from dynafast import messages
 from dynafast._ext.data.replica import MODE_GIVEN
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.chore import Chore
@@ -33,10 +33,8 @@ from dynafast.core.membership.reachability import may_seat
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.errors import PeerProtocolError, StoreError
-from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import Batch
 
-GIFTS_MAX = 1024  # partitions or seats in one GIVE or REMIND
 LOOK_NS = 100_000_000
 REMIND_NS = 1_000_000_000
 RESPONSE_MS = 3_000
@@ -56,7 +54,7 @@ class TransferSender(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.GIVE: self._give, Op.REMIND: self._reminded_by}
+        return messages.Give.served_by(self._give) | messages.Remind.served_by(self._reminded_by)
 
     def changed(self, partitions: set[int]) -> None:
         """Note which gifts have been taken."""
@@ -93,46 +91,33 @@ class TransferSender(BackgroundTask):
             self._forgetting.later()
 
     def _remind(self) -> None:
-        gifts: dict[bytes, list[list[int]]] = {}
+        gifts: dict[bytes, list[Seat]] = {}
         for partition, of in sorted(self.cluster.given.items()):
             for seat, (to, k) in sorted(of.items()):
                 if (partition, seat) not in self._arrived:
-                    gifts.setdefault(to, []).append([partition, seat, k])
+                    gifts.setdefault(to, []).append(Seat(partition, seat, k))
         for to, seats in sorted(gifts.items()):
             peer = self.cluster.peers.get(to)
             if peer is not None and peer.link is not None and to not in self._reminded:
                 self._reminded.add(to)
-                fields = [seats[:GIFTS_MAX], self.cluster.membership.removals()]
-                self.runner.call(peer, Op.REMIND, fields, RESPONSE_MS, partial(self._reminder_done, to))
+                request = messages.Remind(seats[: messages.GIFTS_MAX], self.cluster.membership.removals())
+                self.runner.call(peer, request, RESPONSE_MS, partial(self._reminder_done, to))
 
     def _reminder_done(self, to: bytes, _result: object, _error: object) -> None:
         self._reminded.discard(to)
 
-    def _reminded_by(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """REMIND [[[partition, seat, k], ...], removals] -> null: the asker has given these seats to this node."""
-        match fields:
-            case [[*offered], removals] if len(offered) <= GIFTS_MAX:
-                gifts = self.cluster.seats.from_wire(offered)
-            case _:
-                raise PeerProtocolError(f"REMIND must list at most {GIFTS_MAX} [partition, seat, k]")
-        if not self.runner.component(Gossip).lacks(removals):  # else wait for gossip and the next reminder
+    def _reminded_by(self, connection: Connection, id: int, request: messages.Remind) -> None:
+        gifts = self.cluster.seats.from_wire(request.gifts)
+        if not self.runner.component(Gossip).lacks(request.removals):  # else wait for gossip and the next reminder
             self.runner.component(TransferReceiver).remind(connection.peer, gifts)
         connection.reply(id, None)
 
-    def _give(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """GIVE [partitions, removals] -> [[partition, seat, k], ...]: the asker's gifts in these partitions.
-
-        The response also lists earlier gifts to the asker that are not known to have been taken.
-        """
-        match fields:
-            case [[*partitions], removals] if (
-                len(partitions) <= GIFTS_MAX
-                and all(is_uint(partition) and partition < self.cluster.facts.partitions for partition in partitions)
-                and len(set(partitions)) == len(partitions)
-            ):
-                self.runner.component(Gossip).check_heard(connection.peer, removals)
-            case _:
-                raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
+    def _give(self, connection: Connection, id: int, request: messages.Give) -> None:
+        partitions = request.partitions
+        self.cluster.check_partition(max(partitions, default=0))
+        if len(set(partitions)) < len(partitions):
+            raise PeerProtocolError("GIVE must list distinct partitions")
+        self.runner.component(Gossip).check_heard(connection.peer, request.removals)
         cluster, runner = self.cluster, self.runner
         asker = connection.peer
         is_asking = not connection.lost  # the request has waited for admission
@@ -161,7 +146,7 @@ class TransferSender(BackgroundTask):
         if gone:
             cluster.change_own(batch, dropped=gone, given=given, modes=modes)
             runner.trace("seats.given", to=asker, count=len(gone))
-        runner.after_sync(lambda: connection.reply(id, [list(seat) for seat in response]))
+        runner.after_sync(lambda: request.reply(connection, id, response))
 
     def _seat_for(self, asker: bytes, partition: int) -> Seat | None:
         """Return the seat that this node may give to *asker*, or None."""

@@ -14,8 +14,8 @@ Rules that this file owns:
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, cast
 
+from dynafast import messages
 from dynafast._ext.data.pages import PageMerger, PageReader
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
@@ -25,7 +25,6 @@ from dynafast.core.background.runner import BackgroundTask, Ops, RequestHandler
 from dynafast.core.feed.log import unlogged
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError
-from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
 
 PAGE_BYTES = 256 * 1024  # a page ends with the read that reaches this size,
@@ -40,21 +39,15 @@ class StreamServer(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return {Op.STREAM: self._stream}
+        return messages.Stream.served_by(self._stream)
 
-    def _stream(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """STREAM [partition, after, epoch] -> [epoch, page, last key read, done, keys of corrupt records].
-
-        If *epoch* is higher than this node's GC epoch, this node adopts it first, as for READ.
-        """
+    def _stream(self, connection: Connection, id: int, request: messages.Stream) -> None:
+        """Read a page. This node first adopts a higher GC epoch, as for READ."""
         cluster = self.cluster
-        match fields:
-            case [partition, bytes(after), epoch] if (
-                is_uint(partition) and partition < cluster.facts.partitions and is_uint(epoch)
-            ):
-                start, end = partition_range(partition, cluster.facts.partitions)
-            case _:
-                raise PeerProtocolError("STREAM must be [partition, after, round]")
+        partition = request.partition
+        after = request.after
+        cluster.check_partition(partition)
+        start, end = partition_range(partition, cluster.facts.partitions)
         if after and not start <= after < end:
             raise PeerProtocolError("the cursor of STREAM must be empty, or a key of the partition")
         reader = PageReader(cluster.replica, partition, after + b"\0" if after else start, end)
@@ -63,8 +56,8 @@ class StreamServer(RequestHandler):
             read = partial(self._read, connection, id, partition, reader, cluster.replica.epoch)
             self.runner.respond_later(connection, id, read)
 
-        if epoch > cluster.replica.epoch:
-            cluster.follow_epoch(epoch)
+        if request.epoch > cluster.replica.epoch:
+            cluster.follow_epoch(request.epoch)
             self.runner.after_sync(begin)
         else:
             begin()
@@ -78,8 +71,8 @@ class StreamServer(RequestHandler):
             runner.respond_later(connection, id, partial(self._read, connection, id, partition, reader, epoch))
             return
         runner.streamed.add(reader.size, runner.now_ns)
-        reply = partial(connection.reply, id, [epoch, reader.take(), reader.last, reader.over, reader.corrupt])
-        runner.when_synced(reply)
+        response = messages.Streamed(epoch, reader.take(), reader.last, reader.over, reader.corrupt)
+        runner.when_synced(partial(connection.reply, id, response))
 
 
 def stream(
@@ -94,7 +87,7 @@ def stream(
     replica = cluster.replica
     stale = 0
     while stale < TRIES_MAX:
-        response = yield Ask(peer, Op.STREAM, [partition, after, replica.epoch])
+        response = yield from Ask(peer, messages.Stream(partition, after, replica.epoch))
         epoch, page, last, over, corrupt = _page_of(task, response, partition, after)
         runner.streamed.add(len(page), runner.now_ns)
         link, merger = peer.link, PageMerger(replica, partition, after, page)
@@ -127,14 +120,7 @@ def share_below(cursor: bytes, partitions: int) -> float:
     return int.from_bytes(cursor[:8], "big") * partitions % 2**64 / 2**64
 
 
-def _page_of(
-    task: BackgroundTask, response: object, partition: int, after: bytes
-) -> tuple[int, bytes, bytes, bool, list[bytes]]:
-    match response:
-        case [epoch, bytes(page), bytes(last), bool(over), [*corrupt]] if (
-            is_uint(epoch)
-            and (over or (last > after and task.cluster.partition_of(last) == partition))
-            and all(isinstance(key, bytes) for key in corrupt)
-        ):
-            return epoch, page, last, over, cast("list[bytes]", corrupt)
-    raise PeerProtocolError("a response to STREAM must be [round, page, a key above the cursor, done, keys]")
+def _page_of(task: BackgroundTask, response: messages.Streamed, partition: int, after: bytes) -> messages.Streamed:
+    if response.is_over or (response.last > after and task.cluster.partition_of(response.last) == partition):
+        return response
+    raise PeerProtocolError("a response to STREAM must end at a key of the partition above the cursor")

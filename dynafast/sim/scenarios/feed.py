@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, ClassVar
 from unittest.mock import patch
 
+from dynafast import messages
 from dynafast._ext.codec import loads
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
@@ -62,7 +63,7 @@ class FeedCluster(ScenarioCluster):
         node = self.hosts[0].node
         fields = [key, node.cluster.replica.epoch, loads(accepted_record(state, ballot).encode())]
         for host in self.hosts[1:]:
-            node.runner.call(node.cluster.peers[host.id], Op.ACCEPT, fields, 1000, lambda *_: None)
+            node.coordinator.call(node.cluster.peers[host.id], Op.ACCEPT, fields, timeout_ms=1000, done=lambda *_: None)
 
     def cut_power(self) -> None:
         """Restart all machines without their unsynced writes."""
@@ -144,10 +145,10 @@ def write_back_after_gc(cluster: FeedCluster) -> None:
     replica = one.node.cluster.replica
     record = replica.read(cluster.stored(KEY))
     assert record is not None
-    fields = [replica.epoch, [[cluster.stored(KEY), record.encode()]]]
+    request = messages.Confirm(replica.epoch, [(cluster.stored(KEY), record.encode())])
     cluster.put(one, KEY, None, seen)
     cluster.until(lambda: not any(host.disk.object_keys() for host in cluster.hosts), "the tombstone is collected")
-    one.node.runner.component(FeedReads).ask(one.node.cluster.peers[two.id], Op.CONFIRM, fields, lambda *_: None)
+    one.node.runner.component(FeedReads).confirm(one.node.cluster.peers[two.id], request, lambda *_: None)
     cluster.wait(1)
 
 

@@ -6,6 +6,7 @@ until the scenario calls for them.
 
 from collections.abc import Callable
 
+from dynafast import messages
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_GIVEN, Replica
@@ -85,11 +86,11 @@ class _Deletion:
         """Have a node read its record for the second replica. Return a function that lets this MERGE arrive."""
         record = _replica(sender).read(self.key)
         assert record is not None
-        fields = [self.partition, _replica(sender).epoch, [[self.key, record.encode()]]]
+        request = messages.Merge(self.partition, _replica(sender).epoch, [(self.key, record.encode())])
 
         def arrive() -> None:
             peer = sender.node.cluster.peers[self.second.id]
-            sender.node.runner.call(peer, Op.MERGE, fields, 1000, lambda _result, _error: None)
+            sender.node.runner.call(peer, request, 1000)
             self.stage.wait(0.1)
 
         return arrive
