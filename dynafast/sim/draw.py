@@ -48,10 +48,12 @@ CLIENT_DISTANCES_MS = (10, 40, 100)
 PROBED = frozenset({"sick", "overload"})  # the probes of these faults account for all load and all other faults
 # These faults can lose the only copy of a key without a history.
 UNBUDGETED = frozenset({"backup", "corrupt_file", "lose_unsent"})
+MIXED_ONE_IN = 5  # seeds that skip the profiles, which would leave hardly any to mix all faults
 AIMED_ONE_IN = 2  # of the seeds that draw faults
 AIMED_SHARE = 0.2  # of all steps; most of those never occur in a run
 UNREPAIRED_ONE_IN = 3
 TWO_COPIES_ONE_IN = 6
+LEAST_FAULTY_S = 8  # fast clients are done before GC, handoff and transfers have met a fault
 TOUR_CLIENTS_MAX = 6
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
 AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
@@ -84,6 +86,8 @@ def named_faults(text: str) -> frozenset[str] | None:
 
 def _draw_profile(world: World, workloads: Collection[str]) -> Profile | None:
     """Return the first profile that a seed draws by its chance, or None."""
+    if not world.random("mixed").randrange(MIXED_ONE_IN):
+        return None
     for name, profile in PROFILES.items():
         chance = profile.chance
         if chance and world.random(chance.stream or f"rare/{name}").randrange(chance.one_in) == chance.number:
@@ -245,6 +249,7 @@ def _add_interruptions(seed: int, options: Options) -> None:
 
 def _sharpen(rng: Random, options: Options) -> None:
     """Let some runs aim their faults, and take from some what would hide a lost copy."""
+    options.least_faulty_s = LEAST_FAULTY_S
     aims = tuple(step for step in STEPS if rng.random() < AIMED_SHARE)
     if not rng.randrange(AIMED_ONE_IN):
         options.aims = aims

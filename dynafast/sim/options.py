@@ -60,6 +60,7 @@ class Options:
     client_distance_ms: int = 0  # how long bytes take between every other program and any node
     single_faults: tuple[str, ...] = ()  # these strike once, besides those in `weights`
     aims: tuple[str, ...] = ()  # the steps of protocols just after which faults strike
+    least_faulty_s: int = 0  # for how long faults strike, even if the clients are done sooner
     repairs: bool = True  # whether anti-entropy and read repair run while faults strike
     only_busy: bool = False  # whether overload is the only fault, and the clients' timeouts and quorums allow for it
     cold_copies: bool = False  # whether a machine that is stopped leaves a copy of its disk

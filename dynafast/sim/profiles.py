@@ -150,6 +150,12 @@ PROFILES = {
         options=BUSY | {"keys": 40, "fault_ms": 1000, "most_faults": 3, "skew_ms": 1000},
         habits={"think_ms": 300, "timeout_ms": 2000, "brief": True},
     ),
+    "departures": Profile(  # nodes leave and join while others refuse their records and hints
+        chance=Chance(15),
+        faults={"leave": 5, "join": 3, "full": 4, "power": 1},
+        options=BUSY | {"partitions": 8, "clients": 6, "keys": 40, "most_faults": 6, "most_changes": 2},
+        habits={"think_ms": 150, "timeout_ms": 2000},
+    ),
     "listing": Profile(  # clients list all keys while nodes come and go
         chance=Chance(15),
         faults=STALLS | {"join": 2, "leave": 2, "replace": 2},
@@ -191,7 +197,7 @@ PROFILES = {
         habits={"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
     ),
     "healthy": Profile(  # no faults, so no request may fail
-        chance=Chance(20),
+        chance=Chance(10),
         faults={},
         options={"keys": 120},
         habits={"think_ms": 60, "timeout_ms": 5000},
@@ -241,7 +247,7 @@ PROFILES = {
         habits={"think_ms": 300, "timeout_ms": 2000},
     ),
     "files": Profile(  # nodes heal corrupt files
-        chance=Chance(5),
+        chance=Chance(2),
         faults={"corrupt_file": 4, "kill": 1, "clog": 1, "one_way": 1},
         options=BUSY | {"partitions": 8, "keys": 40, "fault_ms": 1000, "most_faults": 3},
         habits={"think_ms": 100, "timeout_ms": 2000},

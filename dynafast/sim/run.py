@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from importlib import import_module
 from random import Random
 from typing import IO, Protocol
@@ -24,6 +25,7 @@ from dynafast.protocol import Op, Status
 from dynafast.sim import features
 from dynafast.sim.checks import derived, excuses, invariants, reopening, waiting
 from dynafast.sim.checks.availability import AvailabilityWatch
+from dynafast.sim.checks.epochs import EpochWatch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.margin import MarginWatch
 from dynafast.sim.checks.promises import PromiseWatch
@@ -109,7 +111,7 @@ class Simulation(SimulatedCluster):
         """Check each write of a disk and each response of a node, and aim faults at them. Call this before `set_up`."""
         margin = MarginWatch(self)
         self.audit = margin.changed
-        self.traffic = Traffic([margin, PromiseWatch(), Aim(self, self.reached)])
+        self.traffic = Traffic([margin, PromiseWatch(), EpochWatch(), Aim(self, self.reached)])
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
@@ -204,11 +206,14 @@ class Simulation(SimulatedCluster):
     def _work(self) -> None:
         """Run until the clients have done their operations, or their time is up."""
         until_ns = self.world.now + SAFETY_NS
+        least_ns = self.world.now + self.options.least_faulty_s * SECOND
         if self.options.gc_wait_ms and not self.options.workloads:  # those would not pause
             self._run_until(lambda: self.ops >= self.options.ops // 2, SAFETY_NS // 2)
             until_ns += self._lull()
         while self.may_continue() and self.world.now < until_ns + self.idle_ns:
             self.world.run(until_ns + self.idle_ns)
+        while self.world.now < least_ns + self.idle_ns:
+            self.world.run(least_ns + self.idle_ns)
 
     def _lull(self) -> int:
         """Pause clients and faults until GC finds a tombstone that is old enough, and return how long that took.
@@ -319,6 +324,7 @@ class Simulation(SimulatedCluster):
         """End the faults; check that the cluster comes to rest and has everything that was acknowledged."""
         self.end_faults()
         self.wait(self.unrest)
+        calm_ns = self.world.now
         self.read_corrupt()
         self.converge()
         if self.options.gc_wait_ms:
@@ -326,6 +332,8 @@ class Simulation(SimulatedCluster):
             self.wait(lambda: invariants.uncollected(self, ripe), invariant="garbage-goes", every_ns=SECOND)
             self.converge()
         self.wait(self._traffic, invariant="traffic-ends")
+        if self.traffic is not None:
+            self.wait(partial(self.traffic.owed_response, calm_ns), invariant="requests-end")
         self.check_derived()
         invariants.check_histories(self)
         invariants.check_atomic(self)

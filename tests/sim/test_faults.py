@@ -124,10 +124,10 @@ def test_seeds_can_draw_every_fault() -> None:
 
 @pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])
 def test_fault_has_runs_of_its_own_and_strikes_nowhere_else(name: str) -> None:
-    drawn = [of_profile(draw(World(seed), nodes=5, ops=1, faults=None)) for seed in range(1, 201)]
+    drawn = [of_profile(draw(World(seed), nodes=5, ops=1, faults=None)) for seed in range(1, 401)]
     several = [PROFILES[one].faults for one in ("brief", "atomic", "hot")]  # they have several of these faults
     kind = [weights for weights in drawn if name in weights and weights not in several]
-    assert 10 <= len(kind) <= 30
+    assert 12 <= len(kind) <= 40
     assert all(weights == kind[0] for weights in kind)
 
 

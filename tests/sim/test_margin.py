@@ -7,11 +7,12 @@ import pytest
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.barrier import Barriers
+from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.membership.leave import Leave
 from dynafast.core.transfer import receiver
 from dynafast.core.transfer.scheduler import Step
 from dynafast.core.transfer.sender import TransferSender
-from dynafast.protocol import Status
+from dynafast.protocol import Op, Status
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, applied, around, during, instead, nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.registry import injected, scenarios
@@ -36,6 +37,22 @@ def change(nodes=3):
     stage.change(stage.holders(KEY)[0], KEY, "set", b"value")
 
 
+def expire():
+    stage = watched(nodes=3)
+    stage.change(stage.hosts[0], KEY, "set", b"value", ttl=100)
+    stage.wait(15)
+
+
+def read_beside_a_slow_disk():
+    stage = watched(nodes=3)
+    first, slow, down = stage.holders(KEY)
+    slow.slow = 1000
+    stage.change(first, KEY, "set", b"value")
+    down.kill()
+    stage.wait(0.01)
+    stage.change(first, KEY, "get", None, timeout=5000)
+
+
 def join():
     stage = watched(nodes=3)
     stage.fill(20)
@@ -46,6 +63,7 @@ def delete():
     stage = watched(nodes=3)
     stage.put(stage.hosts[0], KEY, None, stage.put(stage.hosts[0], KEY, b"value"))
     stage.until(lambda: not any(stage.stores(host, KEY) for host in stage.hosts), "the tombstone is collected")
+    return stage
 
 
 def leave_with_a_hint():
@@ -82,6 +100,10 @@ def keep_the_seat(change_own, cluster, batch, **changes):
     change_own(cluster, batch, modes=changes["modes"])
 
 
+def verify_alone(ask, steps, op, requests, done):
+    ask(steps, op, {peer: fields for peer, fields in requests.items() if peer.me or op is not Op.GC_VERIFY}, done)
+
+
 def stay_in_the_epoch(_enter, cluster, epoch, view):
     epochs.check_view(cluster, view)
 
@@ -95,6 +117,12 @@ def stay_in_the_epoch(_enter, cluster, epoch, view):
         (change, "vote-before-flush", "promise-is-synced: .* responds to PREPARE"),
         (scenario("hints-wait-for-their-replicas"), "drop-hint", "copies-kept"),
         (scenario("hint-delivered-long-after-a-deletion"), "reap-targets-only", "collected-safely: .* an older value"),
+        (expire, "expire-as-if-alone", "quorums-overlap: .* only 1 seats have promised"),
+        (scenario("first-attempt-that-arrives-after-gc"), "time-misses-outcomes", "collected-safely: .* record's time"),
+        (read_beside_a_slow_disk, "read-unflushed", "promise-is-synced: .* shows a state"),
+        (scenario("ballot-from-an-earlier-round"), "late-ballot", "collected-safely: .* which was sent in GC epoch"),
+        (scenario("epoch-adopted-before-the-fence"), "fence-at-its-epoch", "collected-safely: .* does not raise"),
+        (scenario("fence-older-than-the-tombstone"), "reap-above-fence", "collected-safely: .* as late"),
     ],
 )
 def test_an_injected_bug_is_noticed_at_its_step(run, bug, failure):
@@ -111,12 +139,19 @@ def test_an_injected_bug_is_noticed_at_its_step(run, bug, failure):
         (join, instead(receiver, "steps", without_copying), "quorums-overlap: .* takes a seat"),
         (delete, during(Barriers, "_handle_barrier", WITHOUT_SYNC), "promise-is-synced: .* responds to GC_FENCE"),
         (delete, around(epochs, "enter", stay_in_the_epoch), "collected-safely: .* would accept"),
+        (delete, around(PageSteps, "ask", verify_alone), "collected-safely: .* has not verified"),
     ],
 )
 def test_a_missing_step_is_noticed_without_any_fault(run, patch, failure):
     run()
     with applied(patch), pytest.raises(ViolationError, match=failure):
         run()
+
+
+def test_a_request_must_get_its_response():
+    delete().finish()
+    with applied(instead(Barriers, "_handle_result", nothing)), pytest.raises(ViolationError, match="requests-end"):
+        delete().finish()
 
 
 def test_a_node_must_not_leave_with_a_hint():

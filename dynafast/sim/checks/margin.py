@@ -9,13 +9,14 @@ These rules are about the disks instead, and apply to every key, whoever uses it
    behind which no older value can return (``collected-safely``).
 4. Other nodes hear of a member entry only once its node has synced it (``promise-is-synced``).
 
-The first rule establishes the margin, and the others cover every step that could reduce it.
+The first rule establishes the margin, and the others cover every step that could reduce it. The modules `promises`,
+`votes` and `epochs` check the steps of the protocols on which these rules rely.
 """
 
 from collections import defaultdict
 from typing import Any, NamedTuple
 
-from dynafast._ext.data.atomic import register_of
+from dynafast._ext.data.atomic import is_atomic_key, register_of
 from dynafast._ext.data.record import Record
 from dynafast.protocol import ATOMIC_PREFIX, Op, Status
 from dynafast.sim.checks import excuses
@@ -23,6 +24,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import covers, dots_of, lacks, live_dots, states, values_of
 from dynafast.sim.checks.losses import context_of
 from dynafast.sim.checks.ownership import ENTRY, Ownership, entry_in, own_entry, seats_in, synced_epoch
+from dynafast.sim.checks.votes import VoteWatch
 from dynafast.sim.checks.writes import Dot
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import hinted_for, record_of, stored_as
@@ -50,6 +52,7 @@ class MarginWatch:
     def __init__(self, sim: SimulatedCluster) -> None:
         self._sim = sim
         self._ownership = Ownership(sim)
+        self._votes = VoteWatch(sim)
         self._legacies: dict[tuple[int, int], list[Legacy]] = {}  # by partition and seat
         self._forgotten_ns: dict[bytes, int] = {}  # object key -> when a disk last deleted it as expired or collected
         # For each object key and replaced value: the highest GC epoch in which a node had it, and its expiry.
@@ -109,11 +112,14 @@ class MarginWatch:
         if family is Family.META:
             if key.startswith(ENTRY) and after is not None:
                 self._entry_changed(host, before, after)
-        elif before is None or not self._ownership.is_member(host):
-            return
         elif after is not None:
-            self._note_replaced(host, key, record_of(before), record_of(after))
-        elif not host.disk.corrupt_files:  # healing deletes whole partitions, and may lose what only this disk had
+            record = record_of(after)
+            if is_atomic_key(key):
+                self._votes.stored(host, key, record)
+            if before is not None and self._ownership.is_member(host):
+                self._note_replaced(host, key, record_of(before), record)
+        # Healing deletes whole partitions, and may lose what only this disk had.
+        elif before is not None and self._ownership.is_member(host) and not host.disk.corrupt_files:
             self._check_deletion(host, key, before)
 
     def _entry_changed(self, host: Host, before: bytes | None, after: bytes) -> None:
@@ -252,7 +258,12 @@ class MarginWatch:
                     raise ViolationError("collected-safely", f"{what}, but {other.name} has an older value", history)
         replaced = self._replaced[key].items()
         epochs = [epoch for dot, (epoch, end) in replaced if (not end or end > now) and covers(context, [dot])]
-        for owner in self._ownership.owners(self._sim.partition(key[8:])).values():
+        owners = self._ownership.owners(self._sim.partition(key[8:])).values()
+        # The dot of a retry has the counter 1, and its time may differ between replicas.
+        newest = max((time for _, counter, time in record.context if counter > 1), default=0)
+        if host in owners and host.node.cluster.replica.epoch < newest:
+            raise ViolationError("collected-safely", f"{what}, but would not refuse its writes as late", history)
+        for owner in owners:
             if epochs and synced_epoch(owner) <= max(epochs):
                 detail = f"{what}, but {owner.name} would accept an older value that was sent in GC epoch {max(epochs)}"
                 raise ViolationError("collected-safely", detail, history)

@@ -7,10 +7,14 @@ there. So this check asks at each response what such a power cut would take.
 from collections.abc import Callable
 from typing import Any
 
+from dynafast._ext.codec import dumps
 from dynafast._ext.data.feed import LOG_PREFIX
+from dynafast._ext.data.record import Record
 from dynafast.core.repair.offers import Verdict
-from dynafast.protocol import Op
+from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.checks.holdings import dots_of, lacks, states
+from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.traffic import Served
 from dynafast.storage.interface import Family
 
@@ -50,6 +54,9 @@ class PromiseWatch:
             return
         if request.op is Op.FEED:
             _check_position(request, response[2]["head"])
+        elif request.op is Op.FETCH:
+            if request.fields[0].startswith(ATOMIC_PREFIX):
+                _check_vote(request, seats=response[2], shown=response[4])
         elif request.op in PROMISES and PROMISES[request.op](request.fields, response):
             _check_synced(request)
 
@@ -61,6 +68,17 @@ def _check_synced(request: Served) -> None:
     if disk.synced_writes < needed:
         detail = f"{request.host.name} responds to {request.op.name} before {needed - disk.synced_writes} writes are"
         raise ViolationError("promise-is-synced", f"{detail} synced")
+
+
+def _check_vote(request: Served, seats: int, shown: object) -> None:
+    """Check that a power cut cannot take the record of an atomic key that a seat has shown to a reader."""
+    if not seats or shown is None:
+        return
+    host, key = request.host, stored_as(request.fields[0])
+    digest = request.fields[1] if shown is True else Record.decode(dumps(shown)).digest()
+    for record in states(host, key, synced=False) or ():
+        if record.digest() == digest and lacks(host, key, dots_of(key, record)):
+            raise ViolationError("promise-is-synced", f"{host.name} shows a state of {key[8:]!r} that is not synced")
 
 
 def _check_position(request: Served, position: bytes) -> None:

@@ -148,6 +148,7 @@ class OrdinaryCall(LibraryCall):
             saw=None if context is None else self._shown,
             ttl_ns=options.get("ttl", 0) * MS,
             touch="touch" in options,
+            update=self.begin.kind == "update" and not self.begin.earlier,
             region=self.region,
             value=value if isinstance(value, bytes) else None,
             lag_ns=self.begin.away_ms * MS,

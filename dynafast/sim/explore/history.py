@@ -17,6 +17,7 @@ class TrialWrite:
     Attributes:
         saw: the writes that the client was shown with the context that it passed; None: it passed none.
         touch: it only changes the TTL of what it saw. Each client touches with a different number of days.
+        update: it is an attempt of ``update``, by a client that asks the key's home to decide.
         acked: when the client got the acknowledgement.
         strict: it was acknowledged without fallbacks.
         refused: the client was told that nothing was written.
@@ -32,6 +33,7 @@ class TrialWrite:
     saw: "Shown | None" = None
     ttl_ns: int = 0
     touch: bool = False
+    update: bool = False
     acked: int = FOREVER
     strict: bool = False
     retried: bool = False

@@ -67,6 +67,16 @@ def judge(history: History) -> Finding | None:
     return Finding(RETRIED_OVERWRITE if is_enough else STRANDED_RETRY, finding.detail)
 
 
+def judge_updates(history: History) -> Finding | None:
+    """Check that no two updates of one region are siblings. That holds only while no node is cut off or frozen."""
+    for read in history.reads:
+        updates = [write for write in read.shown if write.update and not write.retried]
+        for one, other in combinations(updates, 2):
+            if read.final and one.region == other.region:
+                return _finding("sibling-updates", read, f"one of {one.name} and {other.name} must have started again")
+    return None
+
+
 def in_format_4(history: History, finding: Finding) -> Finding:
     """Return what a finding means in data format 4. There, two writes of a key with overwrites may have crossed."""
     writes = [write for write in history.writes if not write.refused]

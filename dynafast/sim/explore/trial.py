@@ -18,7 +18,7 @@ from dynafast.sim.explore.cluster import Cluster
 from dynafast.sim.explore.history import History
 from dynafast.sim.explore.laws import broken_law
 from dynafast.sim.explore.narrator import Narrator
-from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, in_format_4, judge
+from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, in_format_4, judge, judge_updates
 from dynafast.sim.explore.schedule import (
     AHEAD_MS,
     LAST_LWW_READER,
@@ -123,7 +123,8 @@ class Trial:
                 self._log(format_exc())
             return [Finding("core-raises", repr(error))]
         self.is_sound = True
-        findings = [finding for finding in (judge(self.history), self._check_laws()) if finding is not None]
+        of_updates = None if self.cluster.is_disturbed else judge_updates(self.history)
+        findings = [finding for finding in (judge(self.history), of_updates, self._check_laws()) if finding is not None]
         return [in_format_4(self.history, finding) for finding in findings] if self.setup.format4 else findings
 
     def idle_step(self) -> str:

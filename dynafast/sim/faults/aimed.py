@@ -14,7 +14,7 @@ from typing import Any
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
 from dynafast.sim.faults.budget import Budget
-from dynafast.sim.faults.failures import a_while, may_go_down
+from dynafast.sim.faults.failures import RESERVES, a_while, may_go_down
 from dynafast.sim.faults.registry import CannotStrike, assume
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host, Process
@@ -42,6 +42,13 @@ def _freeze(sim: SimulatedCluster, rng: Random, host: Host, _end: End) -> None:
     sim.heal_later(_briefly(rng), host.running.resume)
 
 
+def _fill_disk(sim: SimulatedCluster, rng: Random, host: Host, _end: End) -> None:
+    assume(not host.disk.full)
+    host.disk.full = True
+    host.disk.reserve = rng.choice(RESERVES)
+    sim.heal_later(_briefly(rng), partial(setattr, host.disk, "full", False))
+
+
 def _hold_link(sim: SimulatedCluster, rng: Random, _host: Host, end: End) -> None:
     assume(not end.clogged)
     sim.network.clog(end)
@@ -57,7 +64,7 @@ def _briefly(rng: Random) -> int:
     return min(a_while(rng), a_while(rng))
 
 
-BLOWS: tuple[Blow, ...] = (_cut_power, _cut_power, _freeze, _hold_link, _hold_link, _reset_link)
+BLOWS: tuple[Blow, ...] = (_cut_power, _cut_power, _freeze, _fill_disk, _hold_link, _hold_link, _reset_link)
 
 
 class Aim:

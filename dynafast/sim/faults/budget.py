@@ -94,9 +94,9 @@ class Budget:
         return self.allows_loss(host) and self._spares_atomic_keys(host)
 
     def _spares_atomic_keys(self, host: Host) -> bool:
-        return all(self._agreed_elsewhere(host, ATOMIC_PREFIX + key) for key in self._sim.guarded)
+        return all(self.is_agreed_elsewhere(host, ATOMIC_PREFIX + key) for key in self._sim.guarded)
 
-    def _agreed_elsewhere(self, host: Host, key: bytes) -> bool:
+    def is_agreed_elsewhere(self, host: Host, key: bytes) -> bool:
         """Whether another machine has accepted the state of an atomic key that *host* has, or a later one."""
         accepted = covered(host, key, durable=False).get(ACCEPTED, 0)
         return not accepted or any(
@@ -120,12 +120,11 @@ class Budget:
             for actor, counter in covered(host, key, durable=False).items()
         )
 
-    def has_other_copy(self, host: Host, history: KeyHistory) -> bool:
+    def has_other_copy(self, host: Host, key: bytes) -> bool:
         """Whether another machine with a seat of a key has an intact record of it, acknowledged or not.
 
         Nodes never forget a record of which all copies are damaged. So its partition would not move any more.
         """
-        key = history.key
         return any(self.serves(other, key) and covered(other, key, durable=True) for other in self._others(host))
 
     def _others(self, host: Host) -> list[Host]:

@@ -9,6 +9,7 @@ from functools import partial
 from random import Random
 
 from dynafast._ext.sim.wires import End
+from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.registry import CannotStrike, Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -27,9 +28,10 @@ def a_while(rng: Random) -> int:
 
 
 def a_host(sim: SimulatedCluster, rng: Random) -> Host:
-    """Return a machine whose process runs and is not paused."""
+    """Return a machine whose process runs and is not paused. Prefer one that keeps hints, since it has more to lose."""
     assume(awake := [host for host in sim.hosts if host.awake])
-    return rng.choice(awake)
+    keepers = [host for host in awake if host.node.cluster.replica.hints.pending]
+    return rng.choice(keepers if keepers and rng.random() < 0.5 else awake)
 
 
 def may_go_down(sim: SimulatedCluster) -> bool:
@@ -339,8 +341,10 @@ def read_error(sim: SimulatedCluster, rng: Random) -> str:
 @fault("disks")
 def corrupt(sim: SimulatedCluster, rng: Random) -> str:
     """Corrupt a record on a disk."""
+    if sim.atomics and rng.random() < sim.options.habits.atomic / 2:
+        return _corrupt_votes(sim, rng.choice(sim.hosts), ATOMIC_PREFIX + sim.atomics[-1].key)
     host, history, budget = rng.choice(sim.hosts), rng.choice(sim.histories), Budget(sim)
-    assume(budget.allows_loss(host, [history]) and budget.has_other_copy(host, history))
+    assume(budget.allows_loss(host, [history]) and budget.has_other_copy(host, history.key))
     # With one replica, a leftover copy may become the only one before anything has read it and found the corruption.
     assume(sim.options.replicas > 1 or budget.serves(host, history.key))
     assume(stored_as(history.key) in host.disk.object_keys())
@@ -348,3 +352,14 @@ def corrupt(sim: SimulatedCluster, rng: Random) -> str:
     assume(host.disk.corrupt_record(stored_as(history.key)))
     sim.corrupt_keys.add(history.key)
     return f"{label(history.key)} on {host.name}"
+
+
+def _corrupt_votes(sim: SimulatedCluster, host: Host, key: bytes) -> str:
+    """Corrupt the record of an atomic key. Its node then forgets what it has promised and accepted."""
+    budget = Budget(sim)
+    assume(budget.has_other_copy(host, key) and budget.is_agreed_elsewhere(host, key))
+    assume(host.disk.context(stored_as(key)))
+    sim.lose_object(host, stored_as(key))
+    host.disk.corrupt_record(stored_as(key))
+    sim.corrupt_keys.add(key)
+    return f"{key!r} on {host.name}"

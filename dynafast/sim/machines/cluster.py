@@ -150,8 +150,12 @@ class SimulatedCluster:
         for history in self.histories if keys is None else keys:
             history.forget_ranks(host.name)
         for key in host.disk.object_keys() if keys is None else [stored_as(history.key) for history in keys]:
-            if had := host.disk.context(key):
-                self._note_loss(key, Loss(Cause.DISK, host.name, self.world.now, had, {}))
+            self.lose_object(host, key)
+
+    def lose_object(self, host: Host, object_key: bytes) -> None:
+        """Note that a machine is about to lose one record. For a key with a history, call `lose_records` instead."""
+        if had := host.disk.context(object_key):
+            self._note_loss(object_key, Loss(Cause.DISK, host.name, self.world.now, had, {}))
 
     def _note_loss(self, object_key: bytes, loss: Loss) -> None:
         self.losses[object_key].append(loss)

@@ -630,7 +630,7 @@ class Process:
 
     def _stopwatch(self) -> tuple[int, int]:
         if not self.host.starved:
-            self._worked_ns += self._work_rng.randrange(PIECE_NS)
+            self._worked_ns += int(self._work_rng.random() * PIECE_NS)
         return self.world.now + self._worked_ns, int(self.world.now * self._load + self._computed_ns * (1 - self._load))
 
     # ---- ends

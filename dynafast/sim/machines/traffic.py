@@ -20,6 +20,7 @@ class Served:
     Attributes:
         fields: those after its id.
         writes: how many writes the node's store had accepted before the request arrived.
+        epoch: the node's GC epoch at that moment.
         is_alone: whether the node is still in the turn in which it arrived, and no other message came with it.
     """
 
@@ -29,6 +30,7 @@ class Served:
     fields: list[Any]
     arrived_ns: int
     writes: int
+    epoch: int
     is_alone: bool
 
 
@@ -56,9 +58,11 @@ class Traffic:
         if not _is_accepted(end):
             return
         messages = self._readers[end.far.number].feed(data)
+        writes = host.disk.writes
+        epoch = host.running.node.cluster.replica.epoch
         for number, id, *fields in messages:
             if number in _OPS:
-                request = Served(host, end, _OPS[number], fields, host.world.now, host.disk.writes, len(messages) == 1)
+                request = Served(host, end, _OPS[number], fields, host.world.now, writes, epoch, len(messages) == 1)
                 self._latest = self._in_flight[end.number, id] = request
                 for listener in self.listeners:
                     listener.requested(request)
@@ -77,6 +81,13 @@ class Traffic:
             if request is not None:
                 for listener in self.listeners:
                     listener.responded(request, message)
+
+    def owed_response(self, by_ns: int) -> str | None:
+        """Name a request that arrived by a time and still awaits its response on an open connection, or return None."""
+        for request in self._in_flight.values():
+            if request.arrived_ns <= by_ns and request.end.open:
+                return f"{request.host.name} has not responded to a {request.op.name}"
+        return None
 
 
 def _is_accepted(end: End) -> bool:

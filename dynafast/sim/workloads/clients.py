@@ -19,7 +19,7 @@ from dynafast.limits import ITEMS_FORMAT, RANKS_FORMAT
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses, invariants, judge
-from dynafast.sim.checks.atomic import AtomicHistory, Operation
+from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory, Operation
 from dynafast.sim.checks.clocks import offset_of
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
 from dynafast.sim.checks.writes import Write
@@ -34,6 +34,7 @@ TOUR_NS = 500 * MS  # how often a tour moves on by one key
 LULL_POLL_NS = 100 * MS
 SCAN_TRIES = 20  # pages of one scan that may fail
 RANGING = 0.25  # share of the visits to an item that read a range around it instead
+ABANDONED = 0.5  # share of the atomic strings whose last value has a TTL, so that GC must agree on its expiry
 FAILED_PAUSE_NS = 200 * MS  # the longest pause after a verb that failed
 BRIEF_S = (None, 1, 3, 8, 8)  # times to live in runs in which values end
 EXPIRING = 4  # in other runs, every fourth write of a key has a time to live,
@@ -390,6 +391,8 @@ class Client(Program):
             operation = Operation(kind, self.now, bytes([rng.choice(MEMBERS)]))
         elif history.counts:
             operation = Operation("add" if rng.random() < 0.7 else "get", self.now, b"1")
+        elif len(history.operations) == OPERATIONS_MAX - 1 and rng.random() < ABANDONED:
+            operation = Operation("set", self.now, b"%s-%d" % (self.name.encode(), self.now), ttl_ns=SECOND)
         else:
             kind = rng.choice(("get", "get", "set", "set", "set", "delete"))
             value = b"%s-%d" % (self.name.encode(), self.now) if kind == "set" else None
