@@ -49,6 +49,7 @@ class CorruptionRepair(BackgroundTask):
         self._lost: set[bytes] = set()  # keys of which no seat has an intact copy
         self._told: set[int] = set()  # partitions that were given up, and whose other seats have adopted the new epoch
         self._telling: set[int] = set()  # those whose other seats are being asked to adopt it
+        self._healing = 0  # comparisons in flight
         self._next_ns = 0
         self._retry_ns = 0
 
@@ -61,7 +62,9 @@ class CorruptionRepair(BackgroundTask):
         if not (replica.corrupt_keys or self.cluster.given) or now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
-        if not self._queue and now_ns >= self._retry_ns:
+        # The repair of an atomic key begins a GC epoch, which voids the responses that other comparisons wait for.
+        # With distant seats, a pass that began beside the last one would keep all of them from ever finishing.
+        if not self._queue and not self._healing and now_ns >= self._retry_ns:
             self._queue = sorted(replica.corrupt_keys, reverse=True)
             self._retry_ns = now_ns + RETRY_NS
         while self._queue and not self._conversations.full:
@@ -103,9 +106,11 @@ class CorruptionRepair(BackgroundTask):
 
     def _heal(self, object_key: bytes) -> None:
         def done(error: DynafastError | None) -> None:
+            self._healing -= 1
             if error is not None:
                 self.runner.trace("record.damaged", key=object_key[8:72], error=str(error))
 
+        self._healing += 1
         self._conversations.start(self._compare(object_key), done)
 
     def _compare(self, object_key: bytes) -> Conversation:

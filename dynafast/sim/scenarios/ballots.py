@@ -153,6 +153,18 @@ def healed_voter(cluster: ScenarioCluster) -> None:
     )
 
 
+@shaped(nodes=6, regions=2, distance_ms=110)
+def voter_healed_from_afar(cluster: ScenarioCluster) -> None:
+    """Asking all seats takes longer than the pause between two attempts. The new epoch of one must not void another."""
+    one = cluster.holders(KEY)[0]
+    cluster.change(one, NAME, "set", b"before")
+    cluster.rest()
+    one.disk.corrupt_record(OBJECT_KEY)
+    cluster.sim.read_from_disk(one, OBJECT_KEY[8:])
+    cluster.wait(5)
+    cluster.expect(one.disk.context(OBJECT_KEY) is not None, "the record is repaired")
+
+
 def value_that_ended_for_one(cluster: ScenarioCluster, *, read: Read = _get) -> None:
     """For a node whose clock is ahead, a value has ended. Once that node has said so, no other may show the value."""
     other, ahead, _ = cluster.holders(KEY)  # the first one looks for values that have ended
