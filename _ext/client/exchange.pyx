@@ -136,7 +136,7 @@ cdef class Exchange(Steps):
     Attributes:
         has_second_try: if the outcome stays unknown, the caller sends a new write, which needs fewer replicas than a
             retry. So `QUORUM_WAIT_S` applies even without a split.
-        is_second_try: this is such a new write. It waits for its quorum for as long as a retry does.
+        is_second_try: this is such a new write. It waits for its quorum as a retry does, but half as long in a split.
 
     Raises:
         WriteUncertainError: the request changes something, and its outcome is unknown.
@@ -471,7 +471,8 @@ cdef class Exchange(Steps):
         if failure is None or self.core.closed:
             return -1
         if self.unavailable_since and is_unavailable(failure) and (self.has_second_try or "cut_off" in failure.details):
-            until = min(until, self.unavailable_since + QUORUM_WAIT_S)
+            # A second try follows a first one that has waited already, and the whole call has only two seconds.
+            until = min(until, self.unavailable_since + QUORUM_WAIT_S * (0.5 if self.is_second_try else 1.0))
         if isinstance(failure, NotReachedError):
             passing = passing or self.choice.rounds < UNREACHED_ROUNDS - 1
         elif is_unavailable(failure):

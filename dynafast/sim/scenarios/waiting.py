@@ -64,6 +64,12 @@ def calls_across_a_split_of_both_regions(cluster: ScenarioCluster) -> None:
     _split_off(cluster, 3)
 
 
+@shaped(nodes=4, regions=2, replicas=2, distance_ms=2)
+def calls_at_half_of_a_region(cluster: ScenarioCluster) -> None:
+    """The clients keep one of their two hosts. An increment tries twice, and both tries must fit into the limit."""
+    check_split(cluster.sim, cluster.hosts[-1:], cluster.world.random("calls"), keys=8)
+
+
 def _outlast_a_restart(cluster: ScenarioCluster, begin: Begin) -> Program:
     program = _UnluckyProgram(cluster)
     task = program.begin_unlucky(begin)
