@@ -35,6 +35,7 @@ from dynafast.sim.coverage import rules, watching
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
 from dynafast.sim.faults.aimed import Aim
+from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.operators import OperatorRequest, reconcile_members, start_over
 from dynafast.sim.faults.registry import FAULTS, GROUPS, CannotStrike
 from dynafast.sim.machines.cluster import HEALTHY, SimulatedCluster
@@ -121,10 +122,18 @@ class Simulation(SimulatedCluster):
                 "refused-is-not-done", f"{host.name} has left, though each LEAVE was refused or cancelled"
             )
         if host.ended == "stale" and host in self.hosts:  # restored from a backup: it must start over
+            self._retract_sole_copies(host)
             start_over(self, host, replaced=host.name)
         else:
             self.forget(host)
             self.end_change(host)
+
+    def _retract_sole_copies(self, host: Host) -> None:
+        """Note the writes that an old copy of a data directory has taken alone, before it could reach any member."""
+        for history in self.histories:
+            if lost := [write for write in Budget(self, [host]).sole_writes(history) if write.responded == 1]:
+                excuses.granted(excuses.Excuse.LOST_DISK, len(lost))
+                history.retract(lost, "lost with its only disk")
 
     def set_up(self) -> None:
         """Create the cluster and let the first nodes join."""

@@ -221,10 +221,10 @@ class KeyHistory:
             self.dead = joined(self.dead, write.covers)
             self.gone |= write.seen
 
-    def retract(self, lost: list[Write]) -> None:
+    def retract(self, lost: list[Write], outcome: str = "lost with its region") -> None:
         """Note that some acknowledged writes may be gone. Each now counts as one with an unknown outcome."""
         for write in lost:
-            self.end_write(write, "lost with its region", unsure=True)
+            self.end_write(write, outcome, unsure=True)
             self.acked &= ~write.bit
             write.acked_ns = 0
         if self.strict & ~self.acked:

@@ -129,6 +129,8 @@ class RegionWatch:
         true_ms = EPOCH_MS + host.running.read_ns // MS
         if host.running in self._verified or host.skew_ms < 0 or cluster.clock.steady_ms >= true_ms - REPORT_DELAY_MS:
             return False
+        if host.node.coordinator.starting:  # it serves nothing yet. At a new address, that lasts for several seconds
+            return False
         on_time = {other.id for other in self._sim.running if other.skew_ms >= 0}
         members = cluster.local_members()
         reached = {entry.host for entry in members if entry.id in on_time and cluster.peers[entry.id].usable}

@@ -63,13 +63,16 @@ class Budget:
             return None
         unsent: dict[KeyHistory, list[Write]] = {}
         for history in sim.histories:
-            elsewhere = self._elsewhere(first, history.key)
-            for write in history.writes:
-                if write.acked_ns and self._only_they_have(history, write, elsewhere):
-                    if excuses.for_unsent_write(sim, write, first.region) is None:
-                        return None
-                    unsent.setdefault(history, []).append(write)
+            for write in self.sole_writes(history):
+                if excuses.for_unsent_write(sim, write, first.region) is None:
+                    return None
+                unsent.setdefault(history, []).append(write)
         return unsent
+
+    def sole_writes(self, history: KeyHistory) -> list[Write]:
+        """Return the acknowledged writes of a key that only the machines which are struck together have."""
+        elsewhere = self._elsewhere(self._together[0], history.key)
+        return [write for write in history.writes if write.acked_ns and self._only_they_have(history, write, elsewhere)]
 
     def _only_they_have(self, history: KeyHistory, write: Write, elsewhere: dict[int, int]) -> bool:
         here = [covered(host, history.key, durable=False) for host in self._together]
