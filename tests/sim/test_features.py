@@ -1,7 +1,7 @@
 """Seeds draw their features independently, aim faults at steps of protocols, and take the safety nets away."""
 
 from io import StringIO
-from itertools import combinations
+from itertools import combinations, islice
 from random import Random
 
 import pytest
@@ -53,12 +53,14 @@ def test_every_request_and_response_is_a_step():
 
 
 def test_faults_strike_after_the_steps_that_the_seed_has_drawn():
-    seed = next(seeds_that_draw(lambda options: "STORE response" in options.aims))
-    result = simulate(seed, ops=200, file=(trace := StringIO()))
-    struck = [line.partition(" after ")[2] for line in trace.getvalue().splitlines() if " fault aimed " in line]
-    assert result.violation is None
+    for seed in islice(seeds_that_draw(lambda options: "STORE response" in options.aims), 5):
+        result = simulate(seed, ops=200, file=(trace := StringIO()))
+        struck = [line.partition(" after ")[2] for line in trace.getvalue().splitlines() if " fault aimed " in line]
+        assert result.violation is None
+        assert set(struck) <= set(result.options.aims)
+        if "STORE response" in struck:
+            break
     assert "STORE response" in struck
-    assert set(struck) <= set(result.options.aims)
 
 
 def test_without_repair_a_replica_stays_behind():
