@@ -316,6 +316,7 @@ class Welcome(TypedDict, total=False):
     entries: list[Map]
     stage: UInt
     time: UInt63
+    unverified: bool
     era: UInt63
 
 

@@ -249,7 +249,8 @@ async def _join(
         else:
             entry = inherit(entry, response, replace=replace, given=_given(settings))
             _check_regions(settings, entry, ClusterFacts.from_wire(response))
-            return Start(identity=enter(store, entry, response), own=entry, created=False)
+            entered = enter(store, entry, response, system_ms=time.time_ns() // 1_000_000)
+            return Start(identity=entered, own=entry, created=False)
         if problems.get(str(seed)) != problem:
             problems[str(seed)] = problem
             log.info("join.waits", seed=str(seed), reason=problem)

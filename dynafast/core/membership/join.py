@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace as changed
 from typing import Any
 
-from dynafast._ext.clock import to_ms
+from dynafast._ext.clock import from_ms, to_ms
 from dynafast._ext.codec import frame
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock, save_era
@@ -132,7 +132,7 @@ def _entries_in(welcome: Welcome) -> list[Entry]:
     return [Entry.from_wire(fields) for fields in welcome["entries"]]
 
 
-def enter(store: Store, entry: Entry, response: dict[str, Any]) -> Identity:
+def enter(store: Store, entry: Entry, response: dict[str, Any], *, system_ms: int) -> Identity:
     """Enter the cluster that has admitted the node of *entry*. *response* is the response to its JOIN.
 
     Raises:
@@ -144,7 +144,11 @@ def enter(store: Store, entry: Entry, response: dict[str, Any]) -> Identity:
         raise PeerProtocolError("the response to a JOIN must have the GC epoch")
     members = [*_entries_in(welcome), entry]
     if "time" in welcome:  # the system clock of the new node may be wrong
-        save_clock(store, welcome["time"], to_ms(welcome["time"]))
+        time = welcome["time"]
+        if welcome.get("unverified"):
+            # The seed may have followed the wrong clocks of its region. They must not gain this node's vote.
+            time = min(time, from_ms(max(system_ms, 0)))
+        save_clock(store, time, to_ms(time))
     if "era" in welcome:
         save_era(store, welcome["era"])
     return _remember(store, identity, members, number=welcome["round"], stage=welcome.get("stage", 0))

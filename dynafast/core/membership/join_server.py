@@ -186,6 +186,8 @@ class JoinServer(BackgroundTask):
             response["replaced"] = predecessor.id
         if era := load_era(self.cluster.store):
             response["era"] = era
+        if self.cluster.facts.regions and not self.cluster.clock.verified:
+            response["unverified"] = True
         connection.reply(id, {**response, "time": from_ms(self.cluster.clock.steady_ms)})
         self.runner.trace("join.admitted", name=name)
 

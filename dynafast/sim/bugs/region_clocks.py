@@ -1,7 +1,8 @@
 """The injected bugs of the rule by which a region keeps the time alone."""
 
-from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.core.health.timekeeper import TIME_MAX_MS, Timekeeper
 from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
+from dynafast.sim.machines import joining
 
 TOO_FAR_AHEAD = ("time-is-agreed",)
 
@@ -16,6 +17,10 @@ def _verifying(follow_region: Function, keeper: Timekeeper) -> None:
 def _as_the_only_host(follow_region: Function, keeper: Timekeeper) -> None:
     keeper._region &= {keeper.cluster.own.host}
     follow_region(keeper)
+
+
+def _trusting_the_seed(enter: Function, *given: object, **_named: object) -> object:
+    return enter(*given, system_ms=TIME_MAX_MS)
 
 
 BUGS = {
@@ -39,6 +44,9 @@ BUGS = {
     ),
     "one-host-speaks-for-region": Bug(
         "one-wrong-clock-in-a-lone-region", TOO_FAR_AHEAD, around(Timekeeper, "_follow_region", _as_the_only_host)
+    ),
+    "joiner-takes-unverified-time": Bug(
+        "node-joins-a-region-that-is-ahead", TOO_FAR_AHEAD, around(joining, "enter", _trusting_the_seed)
     ),
     "region-multiplies-votes": Bug(
         "half-of-the-clocks-are-wrong",

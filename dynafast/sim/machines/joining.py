@@ -10,6 +10,7 @@ from dynafast.errors import RefusedError
 from dynafast.shell.joining import TRY_NS, Seeds
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import Owner
+from dynafast.sim.machines.world import EPOCH_MS, MS
 
 
 class Joiner(Owner):
@@ -78,7 +79,8 @@ class Joiner(Owner):
                 return
             if answer is not None:
                 self._host.network.close(end)
-                self._host.boot(enter(self._host.disk, self._entry, answer), self._entry)
+                system_ms = EPOCH_MS + self._host.world.now // MS + self._host.skew_ms
+                self._host.boot(enter(self._host.disk, self._entry, answer, system_ms=system_ms), self._entry)
                 self._finish(None)
                 return
 

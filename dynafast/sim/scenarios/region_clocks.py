@@ -4,6 +4,7 @@ from dynafast._ext.clock import to_ms
 from dynafast.protocol import Op
 from dynafast.sim.checks.regions import RegionWatch
 from dynafast.sim.faults.clock_faults import YEAR_MS, check_recovered, reset_clock
+from dynafast.sim.faults.operators import enter
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import EPOCH_MS, MS
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
@@ -118,6 +119,24 @@ def one_wrong_clock_in_a_lone_region(cluster: ScenarioCluster) -> None:
     cluster.part(east)
     _restart_with_clocks(cluster, east, YEAR_MS, 0, 0)
     cluster.expect(cluster.get(east[0], KEY).values, "the value has not expired")
+
+
+@two_regions
+def node_joins_a_region_that_is_ahead(cluster: ScenarioCluster) -> None:
+    """The east restarts alone with wrong clocks. A new node there must not become the fourth vote of seven for them."""
+    east, west = _in(cluster, EAST), _in(cluster, WEST)
+    cluster.put(east[0], KEY, b"ada", ttl=HOUR_MS, w=6)
+    cluster.part(east)
+    _restart_with_clocks(cluster, east, YEAR_MS, YEAR_MS, YEAR_MS)
+    new = cluster.sim.make_host(zone="east")
+    cluster.part([new], west)
+    enter(cluster.sim, new, None, change=new)
+    cluster.until(lambda: new in cluster.hosts, "the new node is let in")
+    cluster.wait(3)
+    cluster.unite()
+    cluster.wait(15)
+    cluster.expect(all(_lead_ms(cluster, host) < 2000 for host in (new, *west)), "the others keep their time")
+    _recover(cluster)
 
 
 @two_regions
