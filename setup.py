@@ -63,6 +63,7 @@ LEVELS = {
     | {"journal", "pieces", "replica", "staging", "submit", "trees"}  # the store's side
     | {"atomic", "register"}  # of a Redis command
     | {"counting", "get", "records", "table"}  # and of a read
+    | {"page", "range_options", "ranges", "scanning", "slices"}  # and of a range
     | {"clock", "coordinator", "keys", "pools", "reactor", "view"},  # every request passes through these
     "-Og": {"bugs", "hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
 }

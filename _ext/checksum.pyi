@@ -1,13 +1,9 @@
 from collections.abc import Sequence
-from typing import Any
 
 from dynafast.errors import CorruptRecordError, StoreError
 
 SEAL_SIZE: int
 
-def take_sealed(
-    iterator: Any, down_to: bytes | None, limit: int, size_max: int
-) -> list[tuple[bytes, bytes | CorruptRecordError]]: ...
 def seal(key: bytes, value: bytes) -> bytes: ...
 def unseal_all(keys: Sequence[bytes], found: list[bytes | None]) -> list[bytes | StoreError | None]: ...
 def try_unseal(key: bytes, stored: bytes) -> bytes | CorruptRecordError: ...

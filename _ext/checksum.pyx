@@ -28,27 +28,6 @@ def seal(bytes key not None, bytes value not None):
     return stored
 
 
-def take_sealed(iterator not None, bytes down_to or None, Py_ssize_t limit, Py_ssize_t size_max):
-    """Return the next entries of a RocksDB iterator as ``(key, value)``, with the error as the value if it is damaged.
-
-    Return at most *limit* entries; unless *down_to* is None, go backwards as far as that key. Stop once the values have
-    *size_max* bytes. The iterator ends early at a damaged block: its ``status`` tells.
-    """
-    cdef list found = []
-    cdef Py_ssize_t size = 0
-    cdef bytes key, stored
-    key_of, value_of, advance = iterator.key, iterator.value, iterator.next if down_to is None else iterator.prev
-    while len(found) < limit and size < size_max:
-        key = key_of()
-        if key is None or (down_to is not None and key < down_to):
-            break
-        stored = value_of()
-        size += len(stored)
-        found.append((key, _value_or_error(key, stored)))
-        advance()
-    return found
-
-
 def try_unseal(bytes key not None, bytes stored not None):
     """Do as `unseal`, but return the error."""
     return _value_or_error(key, stored)

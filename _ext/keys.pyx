@@ -94,7 +94,7 @@ def items_prefix(bytes prefix not None):
     return _ITEM + prefix.replace(b"\0", b"\0\xff")
 
 
-def item_key(bytes key not None, bytes item not None):
+cpdef bytes item_key(bytes key, bytes item):
     """Return the key under which the item named *item* of *key* is read and written."""
     return b"".join((_ITEM, key.replace(b"\0", b"\0\xff"), b"\0\x01", item))
 

@@ -655,29 +655,6 @@ class List(Request[ListResponse]):
     prefix: bytes
 
 
-class Range(Request[object]):
-    """Reads the items of a key. Compiled code responds."""
-
-    key: bytes
-    options: Map | None
-
-
-class SloppyRange(Range):
-    """Does the same, and counts fallbacks too."""
-
-
-class Slice(Request[object]):
-    """Asks one replica for its part of a range. Compiled code sends this request, and responds to it."""
-
-    key: bytes
-    start: bytes
-    stop: bytes | None
-    reverse: bool
-    limit: Annotated[int, Meta(ge=1, le=limits.RANGE_MAX_COUNT)]
-    size: Annotated[int, Meta(ge=1, le=limits.RANGE_MAX)]
-    digest: object
-
-
 class Statement(TypedDict):
     """What a member says in one step of the search for the horizon."""
 

@@ -79,7 +79,7 @@ NATIVE_ROOMS = {
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
 NATIVE_HEADERS = ["recursion", "data/positions", "data/retried"]  # declarations and inline functions, without a module
-NATIVE_STORAGE = [f"storage/{name}" for name in ("lookup", "pacer", "submit", "syncer")]
+NATIVE_STORAGE = [f"storage/{name}" for name in ("lookup", "pacer", "scanning", "submit", "syncer")]
 NATIVE_SHELL = ["wire/reactor", "storage/readers"]
 NATIVE_CLIENT = [f"client/{name}" for name in ("boottime", "dispatcher", "driver", "process")]  # they use the system
 NATIVE_GATEWAY = [f"dynamodb/{name}" for name in ("connections", "receipts", "runs", "shapes", "sized", "values")]

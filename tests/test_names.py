@@ -10,11 +10,11 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 480),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 477),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
-    (r"folders?", "directory", 258),
-    (r"damage[ds]?", "corrupt", 34),
+    (r"folders?", "directory", 257),
+    (r"damage[ds]?", "corrupt", 31),
     (r"processors?", "core, CPU", 8),
     (r"figures", "metrics", 3),
     (r"round numbers?", "GC epoch", 4),

@@ -6,7 +6,7 @@ Source: Dynamo (SOSP 2007), sections 4.3, 4.5, 4.6 and 5: one state machine per 
   ranks them;
 * `relay` and `routing`, for requests that another node coordinates;
 * `responder`, the replica's side;
-* for ranges of items `ranges` and `page`, and on the replica's side `slices`;
+* for ranges of items `range_options`, `ranges` and `page`, and on the replica's side `slices`;
 * for atomic keys `register`, `agreement` and `acceptor`, on top of `ballot`.
 
 They share a `table`, and wait in `pending`, `commit`, `backlog` or `deferred`. A record that only the disk has is read
@@ -19,7 +19,7 @@ May not, in any of these modules: read a clock, a socket, a file or a random sou
 randomness through a function that the caller gives, bytes through connections. No function blocks.
 """
 
-from dynafast.errors import NotReachedError, RefusedError
+from dynafast.errors import NotReachedError, RefusedError, RequestError
 from dynafast.limits import HOME_CLAIM_MAX_MS, ITEM_KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix, error_for
 
@@ -50,7 +50,7 @@ from dynafast._ext.request.relay cimport Relay, Relayer
 from dynafast._ext.request.responder cimport on_fetch, on_store
 from dynafast._ext.request.retry cimport Inquiry
 from dynafast._ext.request.routing cimport HANDOVER_MS, PutRelay, Router
-from dynafast._ext.request.slices cimport Span, on_slice
+from dynafast._ext.request.slices cimport Span, new_span, on_slice
 from dynafast._ext.request.table cimport (
     ITEMS_FORMAT,
     RANK_ONCE_FORMAT,
@@ -75,7 +75,7 @@ from dynafast._ext.request.table cimport (
 )
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.request.write cimport WriteRequest, new_write
-from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, OK, Connection, Options
+from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, OK, Connection, Options, SliceFields
 
 cdef enum:
     PENDING_MAX = 32768             # requests in flight at one node; more are refused at once
@@ -241,24 +241,26 @@ cdef class Coordinator(RequestTable):
         on_ballot(self, conn, id, key, epoch, 0, proposal)
         return self.proposer.meet_rival(key)
 
-    def read_range(
-        self, Connection conn not None, uint64_t id, Span span not None, int need, int timeout_ms, list fields
-    ):
-        """Respond to a RANGE with a page from *need* seats. A relay passes *fields* on."""
+    cdef int read_range(self, Connection conn, uint64_t id, int op, object key, object options) except -1:
         cdef Query query = Query.__new__(Query)
-        _sample(self, conn, span.key, atomic=False, writes=False)
+        try:
+            query.read(self.proposer, op, key, options, conn.prefix)
+        except RequestError as error:
+            conn.fail(id, error.code, str(error), error.details)
+            return 0
+        _sample(self, conn, query.span.key, atomic=False, writes=False)
         if not self._takes(conn, id):
-            return
+            return 0
         if self.enabled_format < ITEMS_FORMAT:
             conn.fail(id, "bad-request", _NO_ITEMS)
-            return
-        query.proposer, query.span, query.need, query.fields = self.proposer, span, need, fields
-        query.arrived_ns, query.deadline_ns = self.now_ns, deadline_of(self.now_ns, timeout_ms)
-        query.begin(conn, id)
+            return 0
+        return query.begin(conn, id)
 
-    def read_slice(self, Connection conn not None, uint64_t id, Span span not None, digest):
-        """Respond to a SLICE."""
-        on_slice(self, conn, id, span, digest)
+    cdef int read_slice(
+        self, Connection conn, uint64_t id, bytes key, bytes start, bytes stop, const SliceFields *fields
+    ) except -1:
+        cdef Span span = new_span(key, start, stop, fields.reverse, fields.limit, fields.size)
+        return on_slice(self, conn, id, span, <object>fields.digest if fields.has_digest else None)
 
     cdef bint _takes(self, Connection conn, uint64_t id) except -1:
         if self.draining:

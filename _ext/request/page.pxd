@@ -20,6 +20,7 @@ cdef class RangePage(NodeOperation):
     cdef list keys                  # object keys
     cdef list rows                  # for each key its `Record`; of an atomic item its `Register`, or None if unsettled
     cdef Py_ssize_t size            # bytes of names and values
+    cdef Py_ssize_t entries         # how many versions and entries of contexts its records have
     cdef int unsettled
     cdef bytes last                 # the object key after which the next page begins; None: there is no next page
     cdef int fill(self, list keys, list records, set disputed, bytes last) except -1
@@ -27,3 +28,6 @@ cdef class RangePage(NodeOperation):
     cdef int add_atomic(self, bytes key, Record record, bint disputed) except -1
     cdef int settle(self, Proposer proposer) except -1
     cdef int respond(self) except -1
+
+
+cdef bytes cursor_name(bytes cursor, bytes key, bint reverse)

@@ -14,6 +14,7 @@ from dynafast._ext.codec cimport ARRAY, Buffer, encode_item, put_bytes, put_head
 from dynafast._ext.data.atomic cimport Register, is_decided, register_of
 from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.record cimport Record
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport ChangeRequest
 from dynafast._ext.request.messages cimport put_context, put_live
@@ -23,17 +24,16 @@ from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     UNSETTLED_MAX = 64              # agreements that one page waits for
+    ENTRY_SIZE_MAX = 128            # that a version without its value, or an entry of a context, takes in a response
     POSITION_SIZE = 8
     CHECKSUM_SIZE = 8
-
-__all__ = ["cursor_name"]
 
 
 cdef bytes _cursor(bytes key, bint reverse, bytes name):
     return (<object>hash_bytes(name, hash_bytes(key, reverse))).to_bytes(CHECKSUM_SIZE, "big") + name
 
 
-def cursor_name(bytes cursor not None, bytes key not None, bint reverse):
+cdef bytes cursor_name(bytes cursor, bytes key, bint reverse):
     """Return the name of the item after which a cursor continues. *key* is as in a `Span`. Raises BadRequestError."""
     cdef bytes name = cursor[CHECKSUM_SIZE:]
     if cursor != _cursor(key, reverse, name):
@@ -76,6 +76,7 @@ cdef class RangePage(NodeOperation):
         self.keys.append(key)
         self.rows.append(row)
         self.size += PyBytes_GET_SIZE(key) - PyBytes_GET_SIZE(self.span.head) + record.value_bytes()
+        self.entries += record.dot_count + record.entry_count
         self.unsettled += row is None
         return 0
 
@@ -113,7 +114,7 @@ cdef class RangePage(NodeOperation):
         client, self.client = self.client, None
         if client is not None and not client.lost:
             self.table.stats.note(client, RANGING, self.arrived_ns)
-            client.changed(self.client_id, self, self.size >= LARGE or not self.span.atomic)
+            client.changed(self.client_id, self, self.size + self.entries * ENTRY_SIZE_MAX >= LARGE)
         self.memory = None
         return 0
 
@@ -146,6 +147,9 @@ cdef class RangePage(NodeOperation):
         put_uint(out, self.table.clock.now())
         put_uint(out, self.replicas)
         return put_uint(out, self.fallbacks) if self.fallbacks else 0
+
+
+pool(RangePage)
 
 
 cdef class ItemRead(ChangeRequest):

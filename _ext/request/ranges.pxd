@@ -13,9 +13,11 @@ cdef class Query:
     cdef Span span
     cdef int need                   # seats that must respond
     cdef bint sloppy                # fallbacks may stand in, if too few of the key's own replicas can respond
-    cdef list fields                # the request's operation, key and options
+    cdef bytes key                  # as the client has sent it
+    cdef dict options               # checked, and narrowed to what the client may read
     cdef int64_t arrived_ns
     cdef int64_t deadline_ns
+    cdef int read(self, Proposer proposer, int op, object key, object options, bytes prefix) except -1
     cdef int begin(self, Connection conn, uint64_t id) except -1
 
 

@@ -8,34 +8,62 @@ give. A read therefore starts strict. A SLOPPY_RANGE turns to fallbacks once the
 even then it needs one primary: a part of a cart must not look like the whole.
 """
 
-from dynafast.errors import RequestError, StoreError, UnavailableError
-from dynafast.protocol import Op, is_uint
+from dynafast.errors import BadRequestError, RequestError, StoreError, UnavailableError
 
 from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.codec cimport Buffer, Cursor, decode_item, encode_item
+from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, encode_item, read_bool, read_expect, read_item, read_uint
 from dynafast._ext.data.record cimport Record
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.activity cimport FSYNC, Cause
 from dynafast._ext.request.counting cimport SeatMask, hosts_to_agree, seats_to_agree
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
+from dynafast._ext.request.range_options cimport (
+    check_sloppy,
+    checked_options,
+    permitted_options,
+    seats_needed,
+    span_of,
+    stored_key,
+)
 from dynafast._ext.request.relay cimport Forward, by_speed, refuses_second_hop, silent_last
-from dynafast._ext.request.slices cimport DeferredSpan, Slice, Span, decode_slice, must_wait, read_slice
-from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable
+from dynafast._ext.request.slices cimport DeferredSpan, Slice, Span, decode_slice, must_wait, read_slice, send_slice
+from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable, deadline_of
 from dynafast._ext.request.view cimport Peer, View
-from dynafast._ext.wire.connection cimport OK, Connection
+from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, OK, RANGE, SLOPPY_RANGE, Connection
 
 cdef enum:
     DISPUTE_NS = 40_000_000         # further replicas may save agreements: they get so long, and two more round trips
     REPAIRS_MAX = 128               # records that one range read repairs; anti-entropy does the rest
 
-cdef int _RANGE = Op.RANGE, _SLOPPY_RANGE = Op.SLOPPY_RANGE, _SLICE = Op.SLICE
-
 
 cdef class Query:
     """What a client wants of a range read. It may have to begin more than once."""
+
+    cdef int read(self, Proposer proposer, int op, object key, object options, bytes prefix) except -1:
+        """Take the fields of a new request. *prefix* is that of the caller's token. Raises RequestError."""
+        cdef RequestTable table = proposer.table
+        cdef bytes stored
+        self.proposer = proposer
+        self.options = checked_options(options)
+        if not isinstance(key, bytes):
+            raise BadRequestError("the key must be a byte string")
+        self.key = key
+        self.sloppy = op == SLOPPY_RANGE
+        if self.sloppy:
+            check_sloppy(self.options)
+        if prefix:
+            self.options = permitted_options(self.key, self.options, prefix)
+        stored = stored_key(self.key, self.options)
+        self.need = seats_needed(table, self.options)
+        table.clock.observe(self.options.get("time", 0))
+        self.span = span_of(stored, self.options)
+        self.arrived_ns = table.now_ns
+        self.deadline_ns = deadline_of(table.now_ns, self.options.get("timeout", DEFAULT_TIMEOUT_MS))
+        return 0
 
     cdef int begin(self, Connection conn, uint64_t id) except -1:
         """Coordinate the read, or relay it."""
@@ -45,7 +73,6 @@ cdef class Query:
         cdef RangeRelay relay
         cdef Range read
         cdef DeferredRange later
-        self.sloppy = self.fields[0] == _SLOPPY_RANGE
         if view.mine(partition):
             if must_wait(table, self.span):
                 later = _deferred(self)
@@ -158,15 +185,15 @@ cdef class Range(Get):
 
     cdef int ask(self, int place) except -1:
         cdef Peer peer = <Peer>self.slots[place].peer
-        cdef Span span = self.query.span
         if self.slots[place].state == ASKED and not peer.me:
-            fields = span.request(None, None) if self.own is None else span.request(self.own.last, self.own.digest)
             self.slots[place].sent_ns = self.table.now_ns
-            peer.link.request(_SLICE, self.rid, fields)
+            send_slice(peer.link, self.rid, self.query.span, self.own)
         return 0
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef int64_t patience_ns
+        cdef uint64_t length, stated, epoch
+        cdef bint is_complete
         cdef int seats
         cdef int place = self.place(who)
         if place < 0 or self.slots[place].state != ASKED:
@@ -175,18 +202,24 @@ cdef class Range(Get):
             return self.fail(place)
         if not self.takes(rest.end - rest.at + (0 if self.own is None else self.own.size)):
             return 0
-        result = decode_item(rest.at, rest.end - rest.at)
-        if not isinstance(result, list) or len(result) < 4 or not is_uint(result[0]) or not is_uint(result[1]):
+        if not (
+            read_expect(rest, ARRAY, &length)
+            and length >= 4
+            and read_uint(rest, &stated)
+            and read_uint(rest, &epoch)
+            and read_bool(rest, &is_complete)
+        ):
             raise ValueError("the result of SLICE must be [seats, epoch, complete, rows]")
-        seats = result[0] & self.scope
+        rows = read_item(rest)
+        seats = stated & self.scope
         if seats == 0 and self.slots[place].target < 0:      # it has no seat any more
             self.reroute()
             return self.fail(place)
-        if result[3] is True and self.own is not None:
+        if rows is True and self.own is not None:
             self.count_slice(place, seats, self.own)
             return self.check_quorum()
-        self.count_slice(place, seats, decode_slice(self.query.span, result[3], result[2] is True))
-        self.epoch = min(self.epoch, <uint64_t>result[1])
+        self.count_slice(place, seats, decode_slice(self.query.span, rows, is_complete))
+        self.epoch = min(self.epoch, epoch)
         if not self.differs and self.query.span.atomic:
             patience_ns = DISPUTE_NS + 2 * (self.table.now_ns - self.arrived_ns)
             self.table.pending.remind(self, min(self.table.now_ns + patience_ns, self.deadline_ns))
@@ -308,6 +341,9 @@ cdef class Range(Get):
         return 0
 
 
+pool(Range)
+
+
 cdef Record _merged(dict copies):
     cdef Record merged = None, record
     for record in copies.values():
@@ -321,10 +357,8 @@ cdef class RangeRelay(Forward):
     cdef Query query
 
     cdef int encode(self, Buffer out, int64_t left_ms) except -1:
-        op, key, options = self.query.fields
-        if not self.table.node.knows(self.asked, op):
-            op = _RANGE
-        return encode_item(out, [op, self.rid, key, {**options, "timeout": left_ms}], 0)
+        cdef int op = SLOPPY_RANGE if self.query.sloppy and self.table.node.knows(self.asked, SLOPPY_RANGE) else RANGE
+        return encode_item(out, [op, self.rid, self.query.key, {**self.query.options, "timeout": left_ms}], 0)
 
     cdef Deferred defer(self):
         cdef Deferred later = _deferred(self.query)

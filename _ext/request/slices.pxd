@@ -7,18 +7,17 @@ from dynafast._ext.wire.connection cimport Connection
 
 
 cdef class Span:
-    cdef bytes key
-    cdef bytes start
-    cdef bytes stop
-    cdef bint reverse
-    cdef Py_ssize_t limit
-    cdef Py_ssize_t size
+    cdef bytes key                  # what the stored keys of the items begin with: the key of the item without a name
+    cdef bytes start                # the lowest name
+    cdef bytes stop                 # the name above the highest; None: there is no upper bound
+    cdef bint reverse               # begin with the highest name
+    cdef Py_ssize_t limit           # the most items with a value
+    cdef Py_ssize_t size            # the bytes of names and values after which to stop
     cdef uint64_t position
     cdef bytes head                 # what the object keys of the items begin with
     cdef bint atomic
     cdef bint prefetched            # the first blocks of its key have been loaded, or a thread has been asked to
     cdef bint precedes(self, bytes one, bytes other) except -1
-    cdef list request(self, bytes last, object digest)
 
 
 cdef class Slice:
@@ -35,6 +34,8 @@ cdef class DeferredSpan(Deferred):
     cdef int await_disk(self, int64_t deadline_ns) except -1
 
 
+cdef Span new_span(bytes key, bytes start, bytes stop, bint reverse, Py_ssize_t limit, Py_ssize_t size)
+cdef int send_slice(Connection link, uint64_t rid, Span span, Slice own) except -1
 cdef bint must_wait(RequestTable table, Span span) except -1
 cdef Slice read_slice(RequestTable table, Span span)
 cdef Slice decode_slice(Span span, object rows, bint complete)

@@ -13,53 +13,74 @@ from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.bugs cimport injected, wrong
+from dynafast._ext.codec cimport (
+    ARRAY,
+    CBOR_FALSE,
+    CBOR_NULL,
+    CBOR_TRUE,
+    Buffer,
+    encode_item,
+    put_byte,
+    put_head,
+    put_uint,
+)
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.table cimport Deferred, Operation, RequestTable, object_key_of, peer_deadline
-from dynafast._ext.wire.connection cimport LARGE, Connection
+from dynafast._ext.wire.connection cimport LARGE, SLICE, Connection
 from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     ROWS_MAX = 1024                 # records in a slice, tombstones included
 
-__all__ = ["Span"]
-
 
 cdef class Span:
-    """Which items of a key to read.
-
-    Args:
-        key: what the stored keys of the items begin with: the key of the item with the empty name.
-        start, stop: the lowest name, and the one above the highest; None: there is no upper bound.
-        reverse: whether to begin with the highest name.
-        limit: the most items with a value.
-        size: the bytes of names and values after which to stop.
-    """
-
-    def __init__(
-        self, bytes key not None, bytes start not None, bytes stop or None, bint reverse, Py_ssize_t limit,
-        Py_ssize_t size,
-    ):
-        self.key, self.start, self.stop = key, start, stop
-        self.reverse, self.limit, self.size = reverse, limit, size
-        self.position = position_of(key)
-        self.head = object_key_of(self.position, key)
-        self.atomic = is_atomic(self.head)
+    """Which items of a key to read. `new_span` makes one."""
 
     cdef bint precedes(self, bytes one, bytes other) except -1:
         """Whether the object key *one* is read before *other*, which is None for the end of the span."""
         return other is None or (one > other if self.reverse else one < other)
 
-    cdef list request(self, bytes last, object digest):
-        """Return the fields of a SLICE for the part of the span up to the object key *last*; None: for all of it."""
-        cdef bytes start = self.start, stop = self.stop
-        if last is not None and self.reverse:
-            start = last[len(self.head):]
-        elif last is not None:
-            stop = last[len(self.head):] + b"\0"
-        return [self.key, start, stop, self.reverse, self.limit, self.size, digest]
+
+cdef Span new_span(bytes key, bytes start, bytes stop, bint reverse, Py_ssize_t limit, Py_ssize_t size):
+    cdef Span span = Span.__new__(Span)
+    span.key = key
+    span.start = start
+    span.stop = stop
+    span.reverse = reverse
+    span.limit = limit
+    span.size = size
+    span.position = position_of(key)
+    span.head = object_key_of(span.position, key)
+    span.atomic = is_atomic(span.head)
+    return span
+
+
+cdef int send_slice(Connection link, uint64_t rid, Span span, Slice own) except -1:
+    """Ask another replica for the part of a span that this node's slice covers. *own* is None if that is unreadable."""
+    cdef Buffer out = link.out
+    cdef bytes start = span.start
+    cdef bytes stop = span.stop
+    cdef Py_ssize_t frame
+    if own is not None and own.last is not None:
+        if span.reverse:
+            start = own.last[len(span.head):]
+        else:
+            stop = own.last[len(span.head):] + b"\0"
+    frame = link.begin_message(9, SLICE, rid)
+    encode_item(out, span.key, 0)
+    encode_item(out, start, 0)
+    encode_item(out, stop, 0)
+    put_byte(out, CBOR_TRUE if span.reverse else CBOR_FALSE)
+    put_uint(out, span.limit)
+    put_uint(out, span.size)
+    if own is None:
+        put_byte(out, CBOR_NULL)
+    else:
+        put_uint(out, own.digest)
+    return link.end_request(frame)
 
 
 cdef class Slice:
@@ -189,7 +210,12 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
         response.memory = conn.hold(found.size) if found.size >= LARGE else None
         rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]
         if injected("range-without-tombstones"): rows = wrong.live_rows(rows, found.records, table.clock.now())
-    response.conn, response.id, response.result = conn, id, [seats, table.replica.epoch, found.last is None, rows]
+    response.conn = conn
+    response.id = id
+    response.seats = seats
+    response.epoch = table.replica.epoch
+    response.is_complete = found.last is None
+    response.rows = rows
     return table.commits.await_sync(response) if found.unsynced else response.covered()
 
 
@@ -198,11 +224,22 @@ cdef class SliceResponse(Operation):
 
     cdef Connection conn
     cdef uint64_t id
-    cdef list result
+    cdef int seats
+    cdef uint64_t epoch
+    cdef bint is_complete
+    cdef object rows                # True: the coordinator has the same
 
     cdef int covered(self) except -1:
-        self.conn.reply(self.id, self.result)
+        if not self.conn.lost:
+            self.conn.changed(self.id, self, large=self.rows is not True)
         return 0
+
+    cdef int fields(self, Buffer out) except -1:
+        put_head(out, ARRAY, 4)
+        put_uint(out, self.seats)
+        put_uint(out, self.epoch)
+        put_byte(out, CBOR_TRUE if self.is_complete else CBOR_FALSE)
+        return encode_item(out, self.rows, 0)
 
 
 cdef class DeferredSlice(DeferredSpan):

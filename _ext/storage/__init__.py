@@ -1,1 +1,1 @@
-"""The compiled parts of the store: lookups, commits, and the threads that sync, read and pace compaction."""
+"""The compiled parts of the store: lookups, scans, commits, and the threads that sync, read and pace compaction."""

@@ -14,6 +14,9 @@ Even a local SSD serves more reads if it gets several at once. That pays only if
 free. So when the loop has waited several times in a row without being idle, threads take over, and keep the reads for
 as long as these overlap (`Lookup.prolong`). On a fast disk they then get every key at once. A look into RocksDB's
 memory would seldom find it, and would take a third of the loop's time.
+
+A range looks up its bare position only so that a thread can load its blocks. While no read waits for the disk, that is
+wasted. So only a sample of ranges does it then, which is enough to notice when the waits begin.
 """
 
 from libc.stdint cimport int64_t, uint64_t
@@ -62,6 +65,8 @@ cdef enum:
     PROLONG_NS = 5_000_000          # how long threads keep the reads after these have last overlapped
     PROBE_NS = 200_000_000          # after this, the loop tries again: the data may be in the page cache by now
     LOAD_WINDOW_NS = 50_000_000     # of running or waiting for a core, over which the two are compared
+    POSITION_SIZE = 8               # of a bare position; every object key is longer
+    POSITION_SAMPLE = 16            # one of so many bare positions is looked up while no read waits
     STARVED_PERCENT = 45            # no core is free if the loop waits for one for more than this part of a window
 
 __all__ = ["Lookup"]
@@ -108,6 +113,8 @@ cdef class Lookup:
     cdef int64_t short_until, long_until    # when each budget has recovered
     cdef int64_t watch_until
     cdef int64_t slow_at                    # when waits have last been frequent; 0: never
+    cdef int64_t waited_at                  # when a read has last waited; 0: never
+    cdef uint64_t positions                 # how many bare positions `peek` was asked for
     cdef uint64_t reads, waited_read        # the number of reads that could wait, and of the last one that did
     cdef int close_waits
     cdef int64_t overlap_until, probe_at    # see `prolong`
@@ -141,6 +148,8 @@ cdef class Lookup:
             if stored is not None:
                 return unseal(key, stored)
         begun = _time_ns(CLOCK_MONOTONIC)
+        if len(key) == POSITION_SIZE and self.skips_position(begun):
+            return None
         if begun < self.watch_until:
             if begun < max(self.short_until, self.long_until, self.overlap_until):
                 return self.without_waiting(key, begun)
@@ -198,6 +207,12 @@ cdef class Lookup:
         if wait > SHORT_NS:
             self.note_wait(ended)
         return wait
+
+    cdef bint skips_position(self, int64_t now) noexcept:
+        """Count a bare position, and return whether its lookup can be left out."""
+        cdef bint has_waited = self.waited_at != 0 and (now - self.waited_at) // 1_000_000 < SLOW_MS
+        self.positions += 1
+        return not has_waited and self.positions % POSITION_SAMPLE != 0
 
     cdef object without_waiting(self, bytes key, int64_t now):
         """Look a key up in memory alone. Return `on_disk` if a reader thread must fetch it."""
@@ -267,6 +282,7 @@ cdef class Lookup:
         cdef bint is_close = self.reads <= self.waited_read + RECUR_LOOKUPS
         self.close_waits = min(self.close_waits + 1, SLOW_WAITS) if is_close else 1
         self.waited_read = self.reads
+        self.waited_at = now
         if self.close_waits == SLOW_WAITS:
             self.slow_at = now
 

@@ -32,8 +32,11 @@ cdef enum Op:                       # the rows of `dynafast.protocol.Op` that co
     STORE = 17
     PREPARE = 40
     ACCEPT = 41
+    RANGE = 45
+    SLICE = 46
     REPLACE = 53
     GET_FOR_UPDATE = 62
+    SLOPPY_RANGE = 67
 
 
 cdef enum Role:
@@ -69,6 +72,14 @@ cdef struct Options:
     bint only                       # refuse the put if the key has a version that the client was not shown
     bint touch                      # with `only`: the value is the one that was read, and just its TTL changes
     int home_hop                    # of a relayed update that only the key's home may take: 1 or 2; otherwise 0
+
+
+cdef struct SliceFields:            # of a SLICE, apart from its key and its bounds
+    bint reverse
+    Py_ssize_t limit
+    Py_ssize_t size
+    bint has_digest
+    uint64_t digest                 # of the coordinator's slice
 
 
 cdef enum StoreFlag:                # of STORE
@@ -178,6 +189,11 @@ cdef class Handler(MemoryBudget):
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1
+    # `read_range` gets the decoded fields of a RANGE or a SLOPPY_RANGE, and checks them itself.
+    cdef int read_range(self, Connection conn, uint64_t id, int op, object key, object options) except -1
+    cdef int read_slice(
+        self, Connection conn, uint64_t id, bytes key, bytes start, bytes stop, const SliceFields *fields
+    ) except -1
     cdef int response(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1
     cdef int touched(self, Connection conn) except -1
     cdef int failed(self, str code) except -1       # counts an error that a client gets

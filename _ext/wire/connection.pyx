@@ -465,11 +465,15 @@ cdef bint _dispatch(Connection conn, Cursor *body, uint64_t *id, Problem *why) e
         return _parse_change(conn, &c, <int>op, id[0], why)
     if op in (PREPARE, ACCEPT):
         return _parse_ballot(conn, &c, <int>op, id[0], why)
+    if op in (RANGE, SLOPPY_RANGE):
+        return _parse_range(conn, body, <int>op, id[0])
+    if op == SLICE:
+        return _parse_slice(conn, &c, id[0], why)
     return conn._pass_to_node(body, <int>op, id[0])
 
 
 cdef int64_t _timeout_of(list message) except -1:
-    """Return the timeout of a rare request. Its handler refuses an invalid one."""
+    """Return the timeout of a decoded request. Its handler refuses an invalid one."""
     options = message[len(message) - 1]
     timeout = options.get("timeout") if isinstance(options, dict) else None
     return timeout if isinstance(timeout, int) and 0 < timeout <= _TIMEOUT_MAX_MS else DEFAULT_TIMEOUT_MS

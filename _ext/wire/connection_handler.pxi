@@ -49,6 +49,14 @@ cdef class Handler(MemoryBudget):
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1:
         raise NotImplementedError
 
+    cdef int read_range(self, Connection conn, uint64_t id, int op, object key, object options) except -1:
+        raise NotImplementedError
+
+    cdef int read_slice(
+        self, Connection conn, uint64_t id, bytes key, bytes start, bytes stop, const SliceFields *fields
+    ) except -1:
+        raise NotImplementedError
+
     cdef int response(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1:
         raise NotImplementedError
 

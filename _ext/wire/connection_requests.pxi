@@ -3,9 +3,10 @@
 # The cursor is at the first field, and the request has passed `_permits`. A parser returns False, with the reason in
 # *why*, if the request is malformed or not in the usual encoding.
 
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.limits import KEY_MAX, RANGE_MAX, RANGE_MAX_COUNT, VALUE_MAX
 
-from dynafast._ext.codec cimport load_be, read_bytes, read_null, read_uint
+from dynafast._ext.codec cimport load_be, read_bool, read_bytes, read_null, read_uint
+from dynafast._ext.keys cimport item_start
 
 cdef enum:
     ID_SIZE = 16                    # of a write id
@@ -14,6 +15,8 @@ cdef enum:
 
 cdef Py_ssize_t _KEY_MAX = KEY_MAX
 cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
+cdef int _RANGE_MAX = RANGE_MAX
+cdef int _RANGE_MAX_COUNT = RANGE_MAX_COUNT
 
 
 cdef bint _read_key(Cursor *c, const uint8_t **key, Py_ssize_t *size, Problem *why) noexcept:
@@ -154,3 +157,53 @@ cdef bint _parse_ballot(Connection conn, Cursor *c, int op, uint64_t id, Problem
         else:
             conn.handler.accept(conn, id, _copy(key, size), epoch, _copy(c.at, c.end - c.at))
     return True
+
+
+cdef bint _parse_range(Connection conn, Cursor *body, int op, uint64_t id) except -1:
+    """Unlike the other parsers, decode the whole message: a relay passes the options on as they are."""
+    cdef list message
+    try:
+        message = decode_item(body.at, body.end - body.at)
+    except ValueError:
+        return False
+    if _admit_within(conn, id, _timeout_of(message)):
+        conn.handler.read_range(conn, id, op, message[2], message[3])
+    return True
+
+
+cdef bint _parse_slice(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef const uint8_t *start
+    cdef const uint8_t *stop = NULL
+    cdef Py_ssize_t key_size, start_size, stop_size = 0
+    cdef int limit, size
+    cdef SliceFields fields
+    cdef bytes stored
+    if not (
+        read_bytes(c, &key, &key_size)
+        and read_bytes(c, &start, &start_size)
+        and (read_null(c) or read_bytes(c, &stop, &stop_size))
+        and read_bool(c, &fields.reverse)
+        and _read_small(c, 1, _RANGE_MAX_COUNT, &limit)
+        and _read_small(c, 1, _RANGE_MAX, &size)
+    ):
+        return _bad_slice(why)
+    fields.limit = limit
+    fields.size = size
+    fields.digest = 0
+    fields.has_digest = read_uint(c, &fields.digest)
+    if (not fields.has_digest and not read_null(c)) or c.at != c.end:
+        return _bad_slice(why)
+    # The key must be that of the item with the empty name.
+    stored = _copy(key, key_size)
+    if not 0 < item_start(stored) == key_size:
+        return _bad_slice(why)
+    if _admit(conn, id):
+        conn.handler.read_slice(
+            conn, id, stored, _copy(start, start_size), None if stop == NULL else _copy(stop, stop_size), &fields
+        )
+    return True
+
+
+cdef bint _bad_slice(Problem *why) noexcept:
+    return _bad(why, b"SLICE must be [key, start, stop or null, reverse, limit, bytes, digest or null]")

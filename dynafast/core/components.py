@@ -53,7 +53,6 @@ from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.trees import Checkpoints, LeafCutting, Scrub, TreeBuilding
 from dynafast.core.requests.home_handover import Handover
 from dynafast.core.requests.horizon import Horizon
-from dynafast.core.requests.ranges import Ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.drop import Drop
@@ -89,7 +88,6 @@ COMPONENTS: tuple[type[Component], ...] = (
     Drop,
     MemberChanges,
     Scans,
-    Ranges,
     FeedPolls,
     FeedReads,
     PageReads,

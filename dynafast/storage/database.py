@@ -17,12 +17,14 @@ import re
 import threading
 import time
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from rocksdict import Rdict, WriteBatch
 
 from dynafast._ext.storage.lookup import Lookup
+from dynafast._ext.storage.scanning import Scanner
 from dynafast._ext.storage.submit import Committer
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.budget import Budget
@@ -91,6 +93,7 @@ class Database(Committer):
         self.reserve = Reserve(path, budget.disk)
         self._path = path
         self._lookup = Lookup(self.staged, ON_DISK, self.failure)
+        self._scanner = Scanner(self.staged, partial(self._submit, None), self._lookup, self.failure)
         self._suspects: set[str] = set()  # files that errors have named; any thread adds to it
         self._cleared: set[str] = set()  # files whose sector no longer counts as bad; any thread adds to it
         self._sectors = BadSectors(path, self._suspects.add, self._cleared.add)
@@ -129,6 +132,7 @@ class Database(Committer):
         self._handles = {family: self._database.get_column_family_handle(family.value) for family in Family}
         self._objects = self._families[Family.OBJECTS]
         self._lookup.get, self._lookup.key_may_exist = self._objects.get, self._objects.key_may_exist
+        self._scanner.families = self._families
         self.is_halted = False
         self.blob_cutoff, self._compacts_blobs = 0.0, False
         self._partitioned = False  # whether new SST files get partitioned indexes and filters

@@ -181,7 +181,7 @@ class Store(Protocol):
         """Do as `get`, but return `ON_DISK` if that would take a read from a slow disk.
 
         *key* may be a bare position. No object has that key, but reading it loads the first blocks of that position's
-        objects, so that a `scan` of them need not wait.
+        objects, so that a `scan` of them need not wait. A store may skip that while its disk is fast.
         """
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:

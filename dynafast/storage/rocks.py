@@ -10,10 +10,11 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from dynafast._ext.checksum import take_sealed, unseal, unseal_all
+from dynafast._ext.checksum import unseal, unseal_all
 from dynafast._ext.storage.lookup import Lookup
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.blobs import BlobCollector
@@ -26,11 +27,10 @@ from dynafast.storage.freeing import FileFreer
 from dynafast.storage.guard import RestartGuard
 from dynafast.storage.headroom import COPIES, Headroom
 from dynafast.storage.inodes import EXHAUSTED, SCARCE, count_inodes
-from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Space
+from dynafast.storage.interface import Batch, Family, Space
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import PLENTY, RESERVE_MAX
-from dynafast.storage.scanning import ScanWaits, read_options, within_position
 from dynafast.storage.space import SpaceGauge
 from dynafast.storage.syncer import Syncer, ThreadSyncer
 from dynafast.storage.throttle import Backlog, Throttle
@@ -63,8 +63,9 @@ class RocksStore(Database):
     def __init__(self, path: Path, budget: Budget | None = None) -> None:
         super().__init__(path, budget or Budget())
         self._logs: WalSyncer | None = None  # syncs the logs on Linux; None on other systems
-        self.peek = self._lookup.peek  # see `Store`; bound here so that no Python code runs for a lookup
-        self._scans = ScanWaits()
+        # See `Store`. These two are bound here, so that no Python code runs for a read.
+        self.peek = self._lookup.peek
+        self.scan = self._scanner.scan
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
         self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)
@@ -183,33 +184,6 @@ class RocksStore(Database):
             return True
         return self.accepted_bytes + sum(len(sealed) for _, sealed in self.staged.items()) <= self._granted
 
-    def scan(
-        self, family: Family, start: bytes, end: bytes | None, *, limit: int, reverse: bool = False
-    ) -> list[tuple[bytes, bytes | CorruptRecordError]]:
-        """See `Store`."""
-        if self.staged:
-            self._submit(None)
-        is_range = family is Family.OBJECTS and within_position(start, end)
-        options = read_options(end, is_range=is_range, read_ahead=self._scans.slow and not reverse)
-        begun = self._lookup.start_timing()
-        try:
-            # Do not use `items()`: it stops at a damaged block as if the range ended there. Here `status` raises.
-            iterator = self._families[family].iter(options)
-            try:
-                if reverse:
-                    iterator.seek_to_last()  # below the upper bound
-                else:
-                    iterator.seek(start)
-                result = take_sealed(iterator, start if reverse else None, limit, SCAN_SIZE)
-                iterator.status()
-            finally:
-                del iterator  # else the traceback of an error would keep it alive, and so keep the folder locked
-        except Exception as error:
-            raise self.failure(error) from error
-        if family is Family.OBJECTS:
-            self._scans.note(self._lookup.waited_since(begun), len(result), is_range=is_range)
-        return result
-
     @property
     def is_slow(self) -> bool:
         """See `Store`."""
@@ -218,17 +192,11 @@ class RocksStore(Database):
     @property
     def scan_limit(self) -> int:
         """See `Store`."""
-        return self._scans.scan_limit
+        return self._scanner.waits.scan_limit
 
-    @property
-    def ranges_paused(self) -> bool:
-        """See `Store`."""
-        return self._scans.ranges_paused
-
-    @property
-    def ranges_resume_soon(self) -> bool:
-        """See `Store`."""
-        return self._scans.ranges_resume_soon
+    # See `Store`. With these getters, a range read runs no Python code.
+    ranges_paused = property(attrgetter("_scanner.ranges_paused"))
+    ranges_resume_soon = property(attrgetter("_scanner.ranges_resume_soon"))
 
     def sync(self) -> int:
         """See `Store`."""

@@ -94,7 +94,7 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
         return options
     options.set_write_buffer_size(budget.memtable)
     # Filters hold positions beside whole keys, so a range skips the files that lack its key. Iterators must therefore
-    # get their options from `dynafast.storage.scanning`.
+    # get their options from `dynafast._ext.storage.scanning`.
     options.set_prefix_extractor(SliceTransform.create_fixed_prefix(POSITION_SIZE))
     # Most keys that are looked for are not in the write buffer. A filter spares the search there, which is a tenth of
     # what the store takes for a put of a new key, or for a get from a table.

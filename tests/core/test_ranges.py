@@ -7,16 +7,19 @@ from typing import Any
 import pytest
 from xxhash import xxh3_64_intdigest
 
+from dynafast._ext.codec import dumps
 from dynafast._ext.keys import item_key, position_of
 from dynafast.access import Level
 from dynafast.core.formats.stages import FormatStage
 from dynafast.core.formats.switch import FormatSwitch
-from dynafast.limits import ITEM_KEY_MAX, ITEMS_FORMAT
-from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op
+from dynafast.limits import ITEM_KEY_MAX, ITEMS_FORMAT, RANGE_MAX
+from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op, is_uint
 from dynafast.storage.interface import Family, object_key
 from tests.core.access import Issued, code, encrypted, made
-from tests.core.harness import Cluster, Pipe
+from tests.core.harness import Cluster, Pipe, framed
 from tests.core.items import IDS, stored, write
+from tests.core.stories import run_ms
+from tests.core.wire_examples import as_peer, spoiled
 
 NAMES = [b"", b"\0", b"a", b"a\0", b"ab", b"a\xff", b"b", b"\xff", b"\xff\xff"]
 both_kinds = pytest.mark.parametrize("atomic", [False, True])
@@ -161,9 +164,9 @@ def test_a_corrupt_record_is_no_answer_and_too_few_replicas_are_an_error() -> No
 @pytest.mark.parametrize(
     ("key", "options", "error", "words"),
     [
-        ("text", None, "bad-request", "Expected `bytes`, got `str` - at `key`"),
+        ("text", None, "bad-request", "key must be a byte string"),
         (bytes(2100), None, "too-large", "at most 4088"),
-        (b"k", [], "bad-request", "Expected `map | null`, got `array` - at `options`"),
+        (b"k", [], "bad-request", "map or null"),
         (b"k", {"start": b"b", "stop": b"a"}, "bad-request", "start must not be above stop"),
         (b"k", {"start": "a"}, "bad-request", "start must be a byte string"),
         (b"k", {"prefix": bytes(5000)}, "too-large", "prefix must have at most"),
@@ -182,6 +185,61 @@ def test_a_bad_range_is_refused(shared: Cluster, key: object, options: object, e
     for number in range(4):
         answer = shared.client(number).ask(Op.RANGE, key, options)
         assert (answer[2], words in answer[3]) == (error, True), answer
+
+
+@pytest.mark.parametrize("op", [Op.RANGE, Op.SLOPPY_RANGE], ids=lambda op: op.name)
+def test_a_spoiled_range_is_served_or_refused(op: Op) -> None:
+    pipe = Cluster(3).client(0)
+    write(pipe, b"k", b"ab")
+    options = {"start": b"a", "stop": b"z", "prefix": b"a", "cursor": None, "limit": 5, "bytes": 9, "reverse": False}
+    options |= {"atomic": False, "majority": False, "r": 1, "pr": None, "timeout": 1000, "time": 1}
+    outcomes = {code(pipe.ask(op, *fields)) for _, fields in spoiled([b"k", options])}
+    assert outcomes == {"done", "bad-request", "too-large"}
+
+
+def test_a_slice_is_refused_unless_each_field_fits() -> None:
+    pipe = as_peer(Cluster(2))
+    right = [item_key(b"k", b""), b"a", b"z", False, 10, 1000, 1]
+    assert pipe.ask(Op.SLICE, *right)[2][2:] == [True, []]
+    assert pipe.ask(Op.SLICE, *right[:-1], 0)[2][2:] == [True, True]
+    assert code(pipe.ask(Op.SLICE, item_key(b"k", b"name"), *right[1:])) == "bad-request"
+    for change, fields in spoiled(right):
+        match fields:
+            case [key, bytes(), bytes() | None, bool(), limit, size, digest]:
+                is_limited = all(is_uint(one) for one in (limit, size)) and 0 < limit <= 1000 and 0 < size <= RANGE_MAX
+                fits = key == right[0] and is_limited and (digest is None or is_uint(digest))
+            case _:
+                fits = False
+        assert code(pipe.ask(Op.SLICE, *fields)) == ("done" if fits else "bad-request"), change
+
+
+def test_a_range_in_another_encoding_is_served(shared: Cluster) -> None:
+    pipe = shared.client(0)
+    write(pipe, b"encoded", b"a")
+    # The array, the key and the map have no length.
+    pipe.send_raw(framed(b"\x9f\x18\x2d\x07\x5f\x47encoded\xff\xbf\x65limit\x18\x01\xff\xff"))
+    shared.run_until(lambda: bool(pipe.received))
+    [(op, id, (rows, *_))] = pipe.answers()
+    assert (op, id, [row[0] for row in rows]) == (Op.OK, 7, [b"a"])
+
+
+@pytest.mark.parametrize("result", [None, [1, 0, True], [1, 0, 1, True], [1, 0, False, []], [1, 0, True, [[b"a"]]]])
+def test_a_malformed_slice_closes_the_link_and_another_replica_responds(result: object) -> None:
+    cluster = Cluster(3)
+    pipe, asker = cluster.client(0), cluster.members[0]
+    write(pipe, b"k", b"a", w=3)
+    for other in cluster.members[1:]:
+        cluster.hold(asker, other)
+    pipe.send([Op.RANGE, 900, b"k", None])
+    link = asker.node.cluster.peers[cluster.members[1].node.cluster.own.id].link
+    rid = asker.node.coordinator.begun - 1
+    run_ms(cluster, 200)
+    cluster.enter(asker)
+    link.feed(framed(dumps([Op.OK.value, rid, result])))
+    assert link.closing
+    cluster.release(asker, cluster.members[2])
+    cluster.run_until(lambda: bool(pipe.received))
+    assert [row[0] for row in pipe.answers()[0][2][0]] == [b"a"]
 
 
 def test_a_cursor_belongs_to_its_key_kind_and_direction(shared: Cluster) -> None:

@@ -3,7 +3,6 @@
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
-from dynafast._ext.keys import item_key
 from dynafast.core.gc.epochs import view_hash
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.standby import ClusterRole
@@ -33,7 +32,6 @@ def examples(cluster):
     view, time = view_hash(state), state.clock.now()
     writer, row = [None, 2, 2, time], [b"key", [[b"value", 0]], 0, 0, 0]
     atomic_row = [ATOMIC_PREFIX + b"key", [[b"value", 0]], 1, 1, 0]
-    range_options = {"start": b"a", "limit": 5, "reverse": False}
     return [
         *((op, []) for op in (Op.PING, Op.CHECK, Op.GOODBYE, Op.HORIZON)),
         (Op.HOME, [[1]]),
@@ -72,9 +70,6 @@ def examples(cluster):
         (Op.SCAN, [{"prefix": b"k", "cursor": None, "values": True, "r": 1, "atomic": False, "items": False}]),
         (Op.SAME, [partition, 1]),
         (Op.LIST, [partition, key, b"k"]),
-        (Op.RANGE, [b"key", range_options]),
-        (Op.SLOPPY_RANGE, [b"key", range_options]),
-        (Op.SLICE, [item_key(b"key", b""), b"a", b"z", False, 10, 1000, 1]),
         (Op.PROMISE, ["time"]),
         (Op.FEED, [b"k", bytes(16), 0]),
         (Op.STATES, [[b"key"]]),

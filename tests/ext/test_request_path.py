@@ -1,11 +1,19 @@
 """Memory of the request path: connection and coordinator among three nodes, requests of every kind and outcome."""
 
+from collections import Counter
+from itertools import count
+
 import cbor2
 import pytest
 
+from dynafast._ext.data.record import Record
+from dynafast._ext.keys import item_key, position_of
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage
+from dynafast.protocol import Op
+from dynafast.storage.interface import object_key
 from tests.core.harness import Cluster, framed
+from tests.core.stories import holders
 from tests.ext.leaks import assert_no_leak, settle_cluster
 
 W1 = b"1" * 16
@@ -65,3 +73,37 @@ def test_requests_of_every_kind_leak_nothing(stage: FormatStage) -> None:
 
     assert_no_leak(turn, per_turn=80, settle=lambda: settle_cluster(cluster, 12_000))  # until samples expire
     assert answered > 10_000
+
+
+@pytest.mark.slow
+def test_ranges_leak_nothing() -> None:
+    """Counted by frames. One of four nodes must relay, and one replica has an item that the others lack."""
+    cluster = Cluster(4, partitions=2)
+    writer = cluster.client(0)
+    for number, name in enumerate((b"a", b"b", b"c")):
+        id = b"%016d" % number
+        assert writer.ask(Op.PUT, item_key(b"cart", name), b"v" * 300, None, id, {"w": 3})[0] == Op.WRITTEN
+        assert writer.ask(Op.CHANGE, item_key(b"cart", name), "set", b"v", id, {})[0] == Op.OK
+    ahead = holders(cluster, item_key(b"cart", b""))[0].node.cluster.replica
+    extra = item_key(b"cart", b"d")
+    cursor = writer.ask(Op.RANGE, b"cart", {"limit": 1})[2][1]
+    served = [None, {"limit": 1, "cursor": cursor}, {"prefix": b"\xff", "reverse": True}, {"atomic": True}, {"r": 3}]
+    refused = [{"limit": 0}, {"what": 1}, {"cursor": b"wrong"}, {"start": b"b", "stop": b"a"}]
+    requests = [[Op.RANGE.value, id, b"cart", options] for id, options in enumerate(served + refused)]
+    requests.append([Op.SLOPPY_RANGE.value, len(requests), b"cart", None])
+    frames = b"".join(map(pack, requests)) * 10
+    pipes = [cluster.client(number) for number in range(4)]
+    responses: Counter[int] = Counter()
+    counters = count(1)
+
+    def turn(i: int) -> None:
+        pipe = pipes[i % 4]
+        # Repair spreads each version, so the item gets a new one.
+        dot = 1, next(counters), 1
+        ahead.merge(object_key(position_of(extra), extra), Record([dot], [(*dot, b"%016d" % dot[1], b"v")]))
+        pipe.send_raw(frames)
+        cluster.step()
+        responses.update(response[0] for response in pipe.answers())
+
+    assert_no_leak(turn, per_turn=350, settle=lambda: settle_cluster(cluster, 12_000))
+    assert responses[Op.OK] > responses[Op.ERROR] > 100_000

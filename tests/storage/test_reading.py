@@ -13,7 +13,7 @@ from dynafast._ext.staging import StagedWrites
 from dynafast._ext.storage.lookup import Lookup
 from dynafast._ext.storage.readers import THREADS, THREADS_MAX, ReaderPool
 from dynafast.storage.failures import store_error
-from dynafast.storage.interface import ON_DISK, READ_MAX
+from dynafast.storage.interface import ON_DISK, POSITION_SIZE, READ_MAX
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
 from tests.ext.leaks import assert_no_leak
@@ -69,6 +69,19 @@ def test_a_slow_disk_is_left_to_threads_for_a_while(waiting_s: float) -> None:
     wait_until(lambda: disk.lookup.peek(b"key") == b"key", "the loop reads again")
 
 
+def test_a_sample_of_positions_is_looked_up_until_a_read_has_waited() -> None:
+    disk, position = Disk(), bytes(POSITION_SIZE)
+    for _ in range(160):
+        disk.lookup.peek(position)
+    assert disk.calls == ["get"] * 10
+
+    disk.waiting_s = 0.006
+    assert any(disk.lookup.peek(position) is ON_DISK for _ in range(3200))
+    disk.waiting_s = 0.0
+    wait_until(lambda: disk.lookup.peek(position) is not ON_DISK, "the loop reads again")
+    assert None not in [disk.lookup.peek(position) for _ in range(32)]
+
+
 def test_rare_sleeps_without_block_input_are_not_taken_for_a_slow_disk():
     """They are waits for a lock whose holder has no core."""
     slow_down(Disk().lookup, 0.001)  # loading this code from the disk would be block input
@@ -84,17 +97,17 @@ def test_a_slow_disk_does_not_delay_what_rocksdb_has_in_memory(tmp_path: Path, s
     """A value in an SST file is found once its block was read; one in a blob file never is."""
     store = RocksStore(tmp_path)
     for i in range(100):
-        store.put(b"%08d" % i, b"v" * size)
+        store.put(b"%09d" % i, b"v" * size)
     store.close()
     store = RocksStore(tmp_path)
     store.put(b"fresh", b"value")
     slow_down(store._lookup, 0.2)
-    wait_until(lambda: store.peek(b"%08d" % 0) is not ON_DISK, "the loop reads again")
+    wait_until(lambda: store.peek(b"%09d" % 0) is not ON_DISK, "the loop reads again")
     slow_down(store._lookup, 0.2)  # no outlier this time: threads read for the next 39 s
     assert store.peek(b"fresh") == b"value"
-    assert store.peek(b"%08d" % 99) is ON_DISK
-    assert store.get_many([b"%08d" % 99, b"missing"]) == [b"v" * size, None]
-    assert store.peek(b"%08d" % 99) == (b"v" * size if size < 4096 else ON_DISK)
+    assert store.peek(b"%09d" % 99) is ON_DISK
+    assert store.get_many([b"%09d" % 99, b"missing"]) == [b"v" * size, None]
+    assert store.peek(b"%09d" % 99) == (b"v" * size if size < 4096 else ON_DISK)
     assert_no_leak(lambda i: (store.peek(b"%d" % i), store.peek(b"fresh")), per_turn=2)
     store.close()
 

@@ -12,11 +12,11 @@ from unittest.mock import patch
 import pytest
 from rocksdict import ReadOptions
 
-from dynafast.storage import rocks, scanning
+from dynafast._ext.storage import scanning
+from dynafast._ext.storage.scanning import ScanWaits
 from dynafast.storage.budget import Budget
 from dynafast.storage.interface import SCAN_COUNT_MAX, Batch, Family
 from dynafast.storage.rocks import RocksStore
-from dynafast.storage.scanning import ScanWaits
 from dynafast.storage.tuning import family_options
 
 MS = 1_000_000
@@ -87,11 +87,11 @@ def wrong_scans(store, model):
 
 @pytest.mark.parametrize("partitioned", [False, True])
 @pytest.mark.parametrize("extractors", [(True, True), (False, True), (True, False)], ids=["new", "upgrade", "rollback"])
-def test_no_scan_skips_a_key(tmp_path, monkeypatch, partitioned, extractors):
+def test_no_scan_skips_a_key(tmp_path, partitioned, extractors):
     model, random = {}, Random(1)
     for extractor, compacted, read_ahead in zip(extractors, (5, 0), (False, True), strict=True):
-        monkeypatch.setattr(ScanWaits, "slow", read_ahead)
         store = opened(tmp_path, partitioned=partitioned, extractor=extractor)
+        store._scanner.waits.read_ahead_until_ns = 2**62 if read_ahead else 0
         add_files(store, model, random, compacted=compacted)
         assert len(store.tables(Family.OBJECTS)) > 4
         assert wrong_scans(store, model) == []
@@ -108,7 +108,7 @@ def test_the_default_options_would_skip_keys(tmp_path, monkeypatch):
 
     store, model = opened(tmp_path), {}
     add_files(store, model, Random(1), compacted=0)
-    monkeypatch.setattr(rocks, "read_options", defaults)
+    monkeypatch.setattr(scanning, "read_options", defaults)
     assert wrong_scans(store, model)
     store.close()
 
@@ -143,32 +143,39 @@ def test_a_lookup_of_the_position_loads_the_blocks_of_a_small_range(tmp_path, re
 
 
 def test_background_scans_shrink_with_the_disk_and_grow_again():
-    waits = ScanWaits()
+    waits, now_ns = ScanWaits(), 1000 * MS
     for _ in range(20):
-        waits.note(0, 512, is_range=False)
-    assert (waits.scan_limit, waits.slow) == (SCAN_COUNT_MAX, False)
-    waits.note(10 * scanning.PIECE_NS, 250, is_range=False)
-    assert (waits.scan_limit, waits.ranges_paused) == (25, False)
-    waits.note(1000 * MS, 0, is_range=False)
+        waits.note(now_ns, 0, 512, is_range=False)
+    assert (waits.scan_limit, waits.read_ahead_until_ns) == (SCAN_COUNT_MAX, 0)
+    waits.note(now_ns, 10 * scanning.PIECE_NS, 250, is_range=False)
+    assert (waits.scan_limit, waits.ranges_paused(now_ns)) == (25, False)
+    assert waits.read_ahead_until_ns > now_ns
+    waits.note(now_ns, 1000 * MS, 0, is_range=False)
     assert waits.scan_limit == scanning.SCAN_COUNT_MIN
     for _ in range(100):
-        waits.note(0, min(512, waits.scan_limit), is_range=False)
+        waits.note(now_ns, 0, min(512, waits.scan_limit), is_range=False)
     assert waits.scan_limit == SCAN_COUNT_MAX
 
 
-def test_ranges_wait_for_two_thirds_of_the_time_and_briefly_in_a_row(monkeypatch):
+def test_ranges_wait_for_two_thirds_of_the_time_and_briefly_in_a_row():
     waits, now_ns, turns = ScanWaits(), 1000 * MS, ""
-    monkeypatch.setattr(time, "monotonic_ns", lambda: now_ns)
     while now_ns < 1100 * MS:
-        paused = waits.ranges_paused
-        assert waits.ranges_resume_soon == paused
+        paused = waits.ranges_paused(now_ns)
+        assert waits.ranges_resume_soon(now_ns) == paused
         now_ns += MS // 10 if paused else MS
         turns += "." if paused else "r"
         if not paused:
-            waits.note(MS, 5, is_range=True)
+            waits.note(now_ns, MS, 5, is_range=True)
     assert turns.count("r") == 67
     assert "rr" not in turns
-    waits.note(60_000 * MS, 5, is_range=True)
-    assert not waits.ranges_resume_soon
-    now_ns += scanning.PAUSE_MAX_NS
-    assert not waits.ranges_paused
+    waits.note(now_ns, 60_000 * MS, 5, is_range=True)
+    assert not waits.ranges_resume_soon(now_ns)
+    assert not waits.ranges_paused(now_ns + scanning.PAUSE_MAX_NS)
+
+
+def test_the_store_pauses_ranges_on_its_own_clock(tmp_path):
+    store = opened(tmp_path)
+    assert not store.ranges_paused
+    store._scanner.waits.note(time.monotonic_ns() + 60_000 * MS, MS, 5, is_range=True)
+    assert (store.ranges_paused, store.ranges_resume_soon) == (True, False)
+    store.close()

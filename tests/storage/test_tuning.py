@@ -18,11 +18,11 @@ from pathlib import Path
 import pytest
 from rocksdict import BottommostLevelCompaction, CompactOptions, Options, Rdict
 
+from dynafast._ext.storage.scanning import READAHEAD, read_options
 from dynafast.storage import budget, tuning
 from dynafast.storage.budget import MIB, Budget
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.rocks import RocksStore
-from dynafast.storage.scanning import READAHEAD, read_options
 from tests.tools import need
 
 TINY = Budget(disk=32 * MIB)  # tables of 128 KiB, and 1 MiB for a compaction and for the first level

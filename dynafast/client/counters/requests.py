@@ -19,6 +19,8 @@ CHECK_S = 1.0  # the longest wait for a read on which the call does not depend
 CHECK_PAUSE_S = 60.0  # until a check that has failed is repeated
 MOMENT_S = 0.001
 
+_NO_FOLD = Fold()
+
 _T = TypeVar("_T")
 CounterSteps = Generator[Step, Any, _T]
 Options = dict[str, object]
@@ -60,7 +62,7 @@ class View:
 
     def fold(self, era: str) -> Fold:
         """Return what the base says of an era."""
-        return self.base.get(era) or Fold()
+        return self.base.get(era, _NO_FOLD)
 
     def sum(self, era: str, after: int, until: int) -> int:
         """Add up the lanes of an era that end in a period."""

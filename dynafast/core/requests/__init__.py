@@ -1,7 +1,6 @@
-"""The requests of clients that are not compiled. `dynafast._ext.request` serves those on a single key.
+"""The requests of clients that are not compiled. `dynafast._ext.request` serves those on a key or its items.
 
 * `scan`: lists keys. `selection` checks its options, and `rights` limits it to what a token may see.
-* `ranges`: checks the reads of several items, and passes them to the compiled path.
 * `home_handover`: makes sure that only one node at a time decides on the updates of a key.
 * `horizon`: tells clients which lanes of a counter they may fold.
 """

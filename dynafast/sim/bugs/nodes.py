@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from dynafast._ext.data.record import NEVER
+from dynafast._ext.request import range_options
 from dynafast.core import node
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.cluster.seats import Seat, SeatMap
@@ -29,7 +30,6 @@ from dynafast.core.repair.corrupt_files import FileRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.trees import Checkpoints
-from dynafast.core.requests import ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer import stream
 from dynafast.core.transfer.drop import Drop
@@ -304,7 +304,7 @@ BUGS = {
     "for-update-to-earlier-release": Bug("read-for-update-beside-an-earlier-release", ("story: an earlier release",)),
     "range-past-shortest": Bug("range-at-a-stale-replica", (*LOST, *BACK, "story")),
     "range-repeats-cursor": Bug(
-        "range-at-a-stale-replica", ("range-in-order", "story"), instead(ranges, "_successor", lambda name: name)
+        "range-at-a-stale-replica", ("range-in-order", "story"), instead(range_options, "successor", lambda name: name)
     ),
     "range-without-tombstones": Bug("range-over-a-missed-delete", (*BACK, "story")),
     "range-across-gc": Bug("range-while-a-tombstone-is-collected", (*BACK, "story")),

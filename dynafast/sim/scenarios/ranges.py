@@ -1,9 +1,5 @@
 """Scenarios about ranges of ordinary items. Those about atomic items are in `dynafast.sim.scenarios.ballots`."""
 
-from collections.abc import Callable
-from functools import partial
-from typing import Any
-
 from dynafast._ext.keys import item_key
 from dynafast.protocol import Op
 from dynafast.sim.machines.host import Host
@@ -35,17 +31,14 @@ def range_while_a_tombstone_is_collected(cluster: ScenarioCluster) -> None:
     stale = _miss_delete(cluster)
     cluster.wait(60)
     others = [host for host in cluster.holders(ITEM) if host is not stale]
-    held: list[Callable[[], None]] = []
     for host in others:
-        _hold_slices(host, held)
+        host.disk.ranges_paused = True
     answers = cluster.send(stale, Op.RANGE, KEY, {"timeout": 60_000})
-    cluster.until(lambda: held, "the coordinator asks another replica")
+    cluster.until(lambda: any(host.node.coordinator.has_work for host in others), "another replica holds a SLICE back")
     stale.disk.full = False
     cluster.until(lambda: not any(cluster.stores(host, ITEM) for host in others), "the tombstone is collected")
     for host in others:
-        del host.node.handle_request
-    for respond in held:
-        respond()
+        host.disk.ranges_paused = False
     cluster.until(lambda: answers, "the range read ends")
     cluster.expect(answers[0] and answers[0][0] == Op.OK and answers[0][2][0] == [], f"no item is shown: {answers}")
 
@@ -57,19 +50,6 @@ def _miss_delete(cluster: ScenarioCluster) -> Host:
     stale.disk.full = True
     cluster.put(writer, ITEM, None, seen, pw=2)
     return stale
-
-
-def _hold_slices(host: Host, held: list[Callable[[], None]]) -> None:
-    """Let a node put each SLICE into *held*, as a function that handles it, until its `handle_request` is deleted."""
-    answer = host.node.handle_request
-
-    def hold(connection: Any, op: int, id: int, fields: list[Any]) -> None:
-        if op == Op.SLICE:
-            held.append(partial(answer, connection, op, id, fields))
-        else:
-            answer(connection, op, id, fields)
-
-    host.node.handle_request = hold  # type: ignore[method-assign]
 
 
 def _names(cluster: ScenarioCluster, host: Host, **options: object) -> list[bytes]:

@@ -1,3 +1,0 @@
-__all__ = ["cursor_name"]
-
-def cursor_name(cursor: bytes, key: bytes, reverse: bool) -> bytes: ...

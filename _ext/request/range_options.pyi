@@ -1,0 +1,3 @@
+__all__ = ["successor"]
+
+def successor(name: bytes) -> bytes: ...
