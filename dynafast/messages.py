@@ -647,6 +647,15 @@ class Same(Request[tuple[bool, UInt]]):
     root: UInt
 
 
+class SameRoots(Request[list[SeatBits]]):
+    """Does the same for several partitions, each with its root. The response has the seats, or 0 if a root differs."""
+
+    roots: Annotated[list[tuple[UInt, UInt]], Meta(max_length=ROOTS_MAX)]
+
+    def _matches(self, seats: list[int]) -> bool:
+        return len(seats) == len(self.roots)
+
+
 class List(Request[ListResponse]):
     """Asks what a replica has next. The response has its seats, and the first three fields of a `Listed`."""
 

@@ -178,6 +178,7 @@ class Op(IntEnum):
     SUBSCRIPTIONS = 111, "kind prefix names", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SCRIPTS = 112, "action group items", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SAME = 43, "partition root", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SAME_ROOTS = 150, "roots", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PIECES = 44, "partition leaf after last kept", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     RANGE = 45, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     SLOPPY_RANGE = 67, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER

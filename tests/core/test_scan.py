@@ -1,18 +1,22 @@
 """Scans list every key once, whichever nodes serve it, and refuse what they cannot read."""
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from dynafast._ext.data.record import Record
 from dynafast._ext.keys import items_prefix
+from dynafast.core.background.conversation import Ask
+from dynafast.core.requests.comparison import RootComparison
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.releases import ops_of
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Family, object_key
-from tests.core.harness import Cluster
+from tests.core.harness import Cluster, Member
 from tests.core.listing import CURSOR, KEYS, scanned
 from tests.core.stories import damage, put, run_ms
 
@@ -109,6 +113,61 @@ def test_replicas_that_have_the_same_read_nothing_for_a_scan(monkeypatch: pytest
     assert asked
 
 
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_a_page_compares_its_roots_in_one_message_if_the_replica_knows_how(*, is_upgraded: bool) -> None:
+    cluster = Cluster(2, replicas=2, partitions=128)
+    first, second = (member.node for member in cluster.members)
+    keys = [b"key-%d" % number for number in range(100)]
+    for key in keys:
+        put(cluster.client(0), key, b"value", w=2)
+    if not is_upgraded:
+        first.cluster.peer_ops[second.cluster.own.id] = ops_of("0.4.0")
+    with patch.object(second, "handle_request", wraps=second.handle_request) as handled:
+        assert sorted(scanned(cluster.client(0))) == sorted(keys)
+    ops = Counter(call.args[1] for call in handled.call_args_list)
+    assert [ops[Op.SAME_ROOTS], ops[Op.SAME], ops[Op.LIST]] == ([2, 0, 0] if is_upgraded else [0, 128, 0])
+
+
+@pytest.mark.parametrize("partition", range(4))
+def test_a_write_that_this_node_has_missed_is_listed_wherever_it_lies(partition: int) -> None:
+    """A first page ends early, so it has compared partitions that it has not read. The next one must ask again."""
+    cluster = Cluster(2, replicas=2, partitions=4)
+    client = cluster.client(0)
+    for number in range(3):
+        for member in cluster.members:
+            _write_locally(member, number, b"large", bytes(600_000))
+    assert client.ask(Op.SCAN, {"values": True})[2][CURSOR] is not None
+    _write_locally(cluster.members[1], (partition << 62) + 9, b"missed", b"value")
+    assert b"missed" in scanned(client)
+
+
+def _write_locally(member: Member, position: int, key: bytes, value: bytes) -> None:
+    member.node.cluster.replica.merge(object_key(position, key), Record([(1, 1, 1)], [(1, 1, 1, bytes(16), value)]))
+
+
+@pytest.mark.parametrize("has_changed", [False, True])
+def test_a_verdict_is_void_once_the_seats_of_this_node_have_changed(*, has_changed: bool) -> None:
+    cluster = Cluster(2, replicas=2, partitions=2)
+    state = cluster.members[0].node.cluster
+    peer = state.peers[cluster.members[1].node.cluster.own.id]
+    own = [1, 1]
+    comparison = RootComparison(Mock(wraps=state, facts=state.facts, view=Mock(own=own)), 2)
+    asking = comparison.seats_if_same(peer, 0)
+    next(asking)
+    with pytest.raises(StopIteration):
+        asking.send([2, 2])
+    own[1] = 2 if has_changed else 1
+    assert isinstance(next(comparison.seats_if_same(peer, 1), None), Ask) == has_changed
+
+
+def test_empty_partitions_are_read_in_steps_too() -> None:
+    cluster = Cluster(3, partitions=64)
+    admission = cluster.members[0].node.runner.admission
+    with patch.object(admission, "later", wraps=admission.later) as later:
+        assert cluster.client(0).ask(Op.SCAN, None)[2][CURSOR] is None
+    assert sum(bool(call.kwargs.get("awaited")) for call in later.call_args_list) >= 3
+
+
 def _noted(
     scan: Callable[..., Any], asked: list[bytes], family: Family, start: bytes, end: bytes, *, limit: int
 ) -> Any:
@@ -117,7 +176,7 @@ def _noted(
 
 
 def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = Cluster(3)
+    cluster = Cluster(3, partitions=64)
     keys = [b"key-%d" % number for number in range(100)]
     for key in keys:
         put(cluster.client(0), key, b"value", w=3)
@@ -131,9 +190,11 @@ def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeyp
             ready_ns = now_ns + 300_000_000
             waiting.pop(0)()
 
-    monkeypatch.setattr(
-        node.runner.admission, "run", lambda piece, awaited=False: waiting.append(piece) if awaited else piece()
-    )
+    def hold_back(schedule: Callable[..., None], piece: Callable[[], None], *, awaited: bool = False) -> None:
+        (waiting.append if awaited else schedule)(piece)
+
+    for name in ("run", "later"):
+        monkeypatch.setattr(node.runner.admission, name, partial(hold_back, getattr(node.runner.admission, name)))
     node.runner._ticks.append(tick)
     begun = cluster.now_ns
     first = cluster.client(0).ask(Op.SCAN, None)

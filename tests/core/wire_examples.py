@@ -69,6 +69,7 @@ def examples(cluster):
         (Op.GC_ACCEPT, [[atomic], 0, [tombstone]]),
         (Op.SCAN, [{"prefix": b"k", "cursor": None, "values": True, "r": 1, "atomic": False, "items": False}]),
         (Op.SAME, [partition, 1]),
+        (Op.SAME_ROOTS, [[[partition, 1]]]),
         (Op.LIST, [partition, key, b"k"]),
         (Op.PROMISE, ["time"]),
         (Op.FEED, [b"k", bytes(16), 0]),

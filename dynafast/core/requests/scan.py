@@ -2,7 +2,7 @@
 
 One SCAN reads a bounded piece of the key space, and its response has a cursor for the rest. The node that is asked
 reads each partition from R replicas and merges what they have, as a get does. Usually the other replicas only confirm
-that the root of their Merkle tree equals this node's (SAME). Otherwise they list what they have (LIST).
+that their Merkle roots equal this node's (`comparison`). Otherwise they list what they have (LIST).
 
 So a scan sees every key that a quorum had acknowledged before it began. A key that exists throughout the scan is listed
 exactly once, whichever nodes serve it meanwhile. A scan that lists atomic keys reads enough replicas to meet every
@@ -29,6 +29,7 @@ from dynafast.core.background.conversation import Ask, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.responses import records_of
+from dynafast.core.requests.comparison import RootComparison
 from dynafast.core.requests.rights import hidden_prefix, listed_prefixes, stored_prefixes
 from dynafast.core.requests.selection import Selection, select
 from dynafast.errors import (
@@ -49,6 +50,7 @@ IDLE_COUNT = 256  # the same while there are next to no requests that could wait
 EXAMINED_MAX = 512  # records that one SCAN reads, from each replica
 IDLE_EXAMINED_MAX = 8192  # the same for keys without values, while there are next to no requests
 SCAN_PARTITIONS_MAX = 64  # partitions that one SCAN looks into, by default
+PARTITION_COUNT = 16  # between two rests, even an empty partition counts as so many records
 PAGE_NS = 500_000_000  # a page ends after this time, so that the response is not late even if scans get little budget
 SIZE_MAX = 1024 * 1024  # bytes of values after which a page ends. Atomic values count too: clients read them next
 LISTED_SIZE = 16 * 1024  # the size that is assumed for an atomic key that another node has listed
@@ -78,7 +80,7 @@ class Listed(NamedTuple):
 
 
 class Scans(BackgroundTask):
-    """Handles SCAN, and LIST for the scans of other nodes."""
+    """Handles SCAN, and SAME, SAME_ROOTS and LIST for the scans of other nodes."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -89,6 +91,7 @@ class Scans(BackgroundTask):
         return (
             messages.Scan.served_by(self._scan)
             | messages.Same.served_by(self._same)
+            | messages.SameRoots.served_by(self._same_roots)
             | messages.List.served_by(self._list)
         )
 
@@ -102,6 +105,12 @@ class Scans(BackgroundTask):
         self.cluster.check_partition(request.partition)
         is_same = self.cluster.replica.trees.root(request.partition) == request.root
         request.reply(connection, id, (is_same, self.cluster.view.own[request.partition]))
+
+    def _same_roots(self, connection: Connection, id: int, request: messages.SameRoots) -> None:
+        self.cluster.check_partition(max((partition for partition, _ in request.roots), default=0))
+        trees, own = self.cluster.replica.trees, self.cluster.view.own
+        seats = [own[partition] if trees.root(partition) == root else 0 for partition, root in request.roots]
+        request.reply(connection, id, seats)
 
     def _list(self, connection: Connection, id: int, request: messages.List) -> None:
         self.cluster.check_partition(request.partition)
@@ -151,10 +160,11 @@ class Scans(BackgroundTask):
         """Return the response with the next keys."""
         cluster, arrived_ns = self.cluster, self.runner.now_ns
         found: list[object] = []
-        examined = rested_at = size = 0
+        examined = since_rest = size = 0
         agreed = False  # whether this node's records alone suffice for the rest of the partition
         partition, after = resume = wanted.start  # *resume* is what the cursor may reveal of this place
         end = partition + self.runner.scan_partitions
+        comparison = RootComparison(cluster, end)
         until_ns = self.runner.now_ns + PAGE_NS
         keys_only = not (wanted.values or wanted.atomic or wanted.items or wanted.bounded)
         most = IDLE_EXAMINED_MAX if keys_only and self.runner.admission.is_idle else EXAMINED_MAX
@@ -162,10 +172,10 @@ class Scans(BackgroundTask):
             resume == wanted.start
             or (partition < end and examined < most and size < SIZE_MAX and self.runner.now_ns < until_ns)
         ):
-            if agreed or examined - rested_at >= cluster.store.scan_limit:
-                rested_at = examined
+            if agreed or since_rest >= min(cluster.store.scan_limit, IDLE_COUNT):
+                since_rest = 0
                 yield Rest()
-            asking = self._ask(partition, after, wanted.prefix, wanted.need, agreed=agreed, keys_only=keys_only)
+            asking = self._ask(partition, after, wanted, None if agreed else comparison, keys_only=keys_only)
             try:
                 responses = yield from asking
             except UnavailableError:
@@ -178,7 +188,9 @@ class Scans(BackgroundTask):
             size += sum(map(len, responses[0][1].keys)) + self._add(found, rows, wanted)
             if wanted.read:
                 size += next((listed.size for peer, listed in responses if peer.me), responses[0][1].size)
-            examined += max(listed.examined for _, listed in responses)
+            count = max(listed.examined for _, listed in responses)
+            examined += count
+            since_rest += max(count, PARTITION_COUNT)
             agreed = last is not None and len(responses) == 1 and responses[0][0].me
             partition, after = (partition + 1, b"") if last is None else (partition, wanted.skip(last))
             if wanted.bounded and after and not wanted.has(after):  # the caller may not learn the names of other keys
@@ -205,41 +217,42 @@ class Scans(BackgroundTask):
         return size
 
     def _ask(
-        self, partition: int, after: bytes, prefix: bytes, need: int, *, agreed: bool, keys_only: bool
+        self, partition: int, after: bytes, wanted: Selection, comparison: RootComparison | None, *, keys_only: bool
     ) -> Generator[Step, Any, list[tuple[Peer, Listed]]]:
-        """Return what a quorum of *need* replicas has next, without those that have the same as this node.
+        """Return what a quorum of replicas has next, without those that have the same as this node.
 
         This node reads its own records last. So they include whatever another replica had when it compared the roots.
-        *agreed* means that enough replicas have already confirmed the root during this request.
+        *comparison* is None if enough replicas have already confirmed the root during this request.
         """
         me = self.cluster.me
         responses: list[tuple[Peer, Listed]] = []
         if seats := self.cluster.view.own[partition]:
-            if not agreed:
-                root = self.cluster.replica.trees.root(partition)
-                responses = yield from self._ask_others(partition, after, prefix, need, root)
+            if comparison is not None:
+                has_tree = self.cluster.replica.trees.root(partition) is not None
+                responses = yield from self._ask_others(partition, after, wanted, comparison if has_tree else None)
             if self.cluster.view.own[partition] & seats:  # else this node has given its seat away meanwhile
                 count = IDLE_COUNT if self.runner.admission.is_idle and not responses else READ_COUNT
                 read = self._read_keys if keys_only and not responses else self._read
                 try:
-                    listed, size = read(partition, after, prefix, count)
+                    listed, size = read(partition, after, wanted.prefix, count)
                 except CorruptRecordError:
                     pass  # another replica must be read instead
                 else:
                     if size >= READ_SIZE:
                         yield Rest()
                     return [(me, listed), *responses]
-        return (yield from self._ask_others(partition, after, prefix, need, None))
+        return (yield from self._ask_others(partition, after, wanted, None))
 
     def _ask_others(
-        self, partition: int, after: bytes, prefix: bytes, need: int, root: int | None
+        self, partition: int, after: bytes, wanted: Selection, comparison: RootComparison | None
     ) -> Generator[Step, Any, list[tuple[Peer, Listed]]]:
         """Ask other replicas until there is a quorum, and return what they have next.
 
-        With the *root* of its tree, this node counts too, and replicas with the same root are left out of the result.
+        With a *comparison*, this node counts too, and replicas with the same root are left out of the result.
         """
         view = self.cluster.view
-        votes = [] if root is None else [(self.cluster.me.host, view.own[partition])]
+        need = wanted.need
+        votes = [] if comparison is None else [(self.cluster.me.host, view.own[partition])]
         others = (peer for peer in self._sources(partition, need) if not peer.me and peer.usable)
         responses: list[tuple[Peer, Listed]] = []
         failure = ""
@@ -251,9 +264,10 @@ class Scans(BackgroundTask):
                     {"needed": needed, "reachable": reachable, "partition": partition},
                 )
             try:
-                seats = 0 if root is None else (yield from self._seats_if_same(peer, partition, root))
+                seats = 0 if comparison is None else (yield from comparison.seats_if_same(peer, partition))
                 if not seats:
-                    seats, listed = _listed((yield from Ask(peer, messages.List(partition, after or None, prefix))))
+                    response = yield from Ask(peer, messages.List(partition, after or None, wanted.prefix))
+                    seats, listed = _listed(response)
                     if seats:  # else the node has given its seat away meanwhile
                         responses.append((peer, listed))
                 votes.append((peer.host, seats))
@@ -287,14 +301,6 @@ class Scans(BackgroundTask):
         if need <= cluster.local_view.replicas:
             return within(cluster.local_view, need)
         return within(cluster.local_view, cluster.facts.local_quorum) or within(cluster.view, need)
-
-    def _seats_if_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, int]:
-        """Return the seats of *peer* if its tree of the partition has the same *root*, and otherwise 0."""
-        try:
-            is_same, seats = yield from Ask(peer, messages.Same(partition, root))
-        except RefusedError:  # a node of release 0.1 does not know the operation
-            return 0
-        return seats if is_same else 0
 
     def _merged(
         self, partition: int, responses: list[tuple[Peer, Listed]], last: bytes | None, wanted: Selection

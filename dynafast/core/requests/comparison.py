@@ -1,0 +1,67 @@
+"""Finds the partitions of a scan's page in which another replica has the same records as this node.
+
+One SAME_ROOTS compares the Merkle roots of all partitions that the page may still reach. A verdict may be used later in
+that page. The replica had those records after the request began, so they include every earlier write that it has
+acknowledged. This node had them too, and reads its own records only afterwards. A later page needs new verdicts, since
+it must see the writes in between.
+"""
+
+from collections.abc import Generator
+from typing import Any, NamedTuple
+
+from dynafast import messages
+from dynafast._ext.request.view import Peer
+from dynafast.core.background.conversation import Ask, Step
+from dynafast.core.cluster.state import ClusterState
+from dynafast.errors import RefusedError
+from dynafast.protocol import Op
+
+
+class RootVerdict(NamedTuple):
+    """The seats of this node when it sent its root, and those of the other replica; 0 if that one's root differs."""
+
+    own_seats: int
+    seats: int
+
+
+class RootComparison:
+    """The comparisons of one page, which reaches no further than the partition before *end*."""
+
+    def __init__(self, cluster: ClusterState, end: int) -> None:
+        self._cluster = cluster
+        self._end = min(end, cluster.facts.partitions)
+        self._verdicts: dict[tuple[Peer, int], RootVerdict] = {}
+
+    def seats_if_same(self, peer: Peer, partition: int) -> Generator[Step, Any, int]:
+        """Return the seats of *peer* if it has the same records as this node, and otherwise 0. Raises DynafastError.
+
+        A verdict is used once. Most differences are writes in flight, so the rest of the partition gets a new one.
+        """
+        verdict = self._verdicts.pop((peer, partition), None)
+        # If this node's seats have changed, it may have other records than those that it has compared.
+        if verdict is not None and verdict.own_seats == self._cluster.view.own[partition]:
+            return verdict.seats
+        if (root := self._cluster.replica.trees.root(partition)) is None:
+            return 0
+        if self._cluster.knows(peer, Op.SAME_ROOTS):
+            return (yield from self._compare_from(peer, partition, root))
+        try:
+            is_same, seats = yield from Ask(peer, messages.Same(partition, root))
+        except RefusedError:  # a node of release 0.1 knows neither operation
+            return 0
+        return seats if is_same else 0
+
+    def _compare_from(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, int]:
+        """Compare a partition, and return its result. Keep the verdicts on the later ones that this node serves."""
+        own_seats = {}
+        roots = [(partition, root)]
+        for later in range(partition + 1, self._end):
+            seats = self._cluster.view.own[later]
+            later_root = self._cluster.replica.trees.root(later)
+            if seats and later_root is not None and (peer, later) not in self._verdicts:
+                own_seats[later] = seats
+                roots.append((later, later_root))
+        first, *others = yield from Ask(peer, messages.SameRoots(roots))
+        for (later, own), seats in zip(own_seats.items(), others, strict=True):
+            self._verdicts[peer, later] = RootVerdict(own, seats)
+        return first
