@@ -104,6 +104,9 @@ def winner(siblings: list[Save | Marker]) -> Save | Marker:
     The latest *write* would not do. A page that only renews the session may write the data that it has loaded, and
     would undo a change that another page has made meanwhile.
     """
+    # Nearly every load finds a single save, which has nothing to merge.
+    if len(siblings) == 1 and isinstance(siblings[0], Save) and not siblings[0].successors:
+        return siblings[0]
     markers = [one for one in siblings if isinstance(one, Marker)]
     if markers:
         successors = tuple(sorted({key for one in markers for key in one.successors}))

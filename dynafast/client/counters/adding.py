@@ -78,7 +78,8 @@ def add_to_lane(call: Call, window: CounterWindow, amount: int, options: Options
         raise OverloadedError("timed out behind this client's earlier increments of the counter: nothing was counted")
     if batch.outcome is None:
         raise WriteUncertainError(UNCONFIRMED)
-    lane = batch.lane._replace(total=batch.totals[place + 1])
+    total = batch.totals[place + 1]
+    lane = batch.lane if batch.lane.total == total else batch.lane._replace(total=total)
     return Added(window, lane, batch.outcome, has_opened=is_sender and lane.number == 1)
 
 

@@ -100,10 +100,13 @@ def prepare(call: Call, series: Series) -> CounterSteps[None]:
         yield from call._done(None, Request(Op.PING))  # the HELLO brings the time
         if not core.time:
             raise RefusedError("the node's clock is wrong: see dynafast status", code="clock-ahead")
-    next_check = memory_of(core).next_checks.get(key, -inf)
+    memory = memory_of(core)
+    next_check = memory.next_checks.get(key, -inf)
     if call.after(0) >= next_check:
         next_check = inf if (yield from _check_key(call, series)) else call.after(CHECK_PAUSE_S)
-    memory_of(core).next_checks.keep(key, next_check)
+        # The response may have begun a new era.
+        memory = memory_of(core)
+    memory.next_checks.keep(key, next_check)
 
 
 def _check_key(call: Call, series: Series) -> CounterSteps[bool]:
