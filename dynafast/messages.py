@@ -317,6 +317,7 @@ class Welcome(TypedDict, total=False):
     stage: UInt
     time: UInt63
     unverified: bool
+    watermark: tuple[UInt63, UInt63]
     era: UInt63
 
 
@@ -578,6 +579,19 @@ class GcFenced(Request[None]):
     epoch: UInt
     view: UInt
     reports: list[tuple[bytes, BarrierReport]]
+
+
+class GcBarrier(Request[tuple[BarrierReport, UInt]]):
+    """Has a member enter a barrier, and raise its expiry watermark. The response has that, in Unix milliseconds."""
+
+    epoch: UInt63
+    view: UInt
+
+
+class GcPassed(GcFenced):
+    """Tells a member what all have reported at such a barrier, and their lowest watermark."""
+
+    watermark_ms: UInt
 
 
 class PageStep(Request[R]):

@@ -158,6 +158,8 @@ class Op(IntEnum):
     GC_FENCE = 87, "round view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_FENCED = 88, "round view reports", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_REAP = 89, "keys digests slot", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_BARRIER = 140, "round view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_PASSED = 141, "round view reports watermark_ms", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GIVE = 28, "partitions removals", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     HINT = 29, "round hints", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     LEAVE = 30, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS

@@ -1,1 +1,3 @@
-# Only compiled code uses this module: see full_disk.pxd.
+__all__ = ["without_expired_value"]
+
+def without_expired_value(object_key: bytes, stored: bytes, time: int, epoch: int) -> bytes | None: ...

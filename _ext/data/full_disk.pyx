@@ -17,7 +17,19 @@ from dynafast.storage.interface import Batch, Family
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES
-from dynafast._ext.data.atomic cimport Register, accepted, register_of, with_promise, with_register
+from dynafast._ext.data.atomic cimport (
+    STEPS,
+    Register,
+    accepted,
+    is_atomic,
+    promised,
+    register_of,
+    with_promise,
+    with_register,
+)
+from dynafast._ext.data.record cimport Local, load_stored, stored_bytes
+
+__all__ = ["without_expired_value"]
 
 
 cdef bint is_garbage(Record record, Clock clock) noexcept:
@@ -28,14 +40,35 @@ cdef bint is_garbage(Record record, Clock clock) noexcept:
 cdef Record with_lean_promise(Record held, uint64_t ballot, Clock clock):
     """Return *held* with a promise, and without its value if that has expired both here and for the leader."""
     cdef Register register = register_of(held)
-    cdef Record lean
     if injected("promise-rewrites-value"): return with_promise(held, ballot)
     if not (is_garbage(held, clock) and register.is_over(ballot)):
         return with_promise(held, ballot)
     if injected("promise-accepts-expiry"): return with_register(register.ended(ballot, ballot), ballot + 1, ballot)
-    lean = with_register(register.ended(ballot, held.dots[0].time + 1), accepted(held), register.end)
+    return _lean_promise(held, register, ballot)
+
+
+cdef Record _lean_promise(Record held, Register register, uint64_t ballot):
+    """Return *held*, whose state is *register*, with a promise and without its value. That must have expired."""
+    cdef Record lean = with_register(register.with_value(None, 0, held.dots[0].time + 1), accepted(held), register.end)
     lean.dots[0].time = held.dots[0].time   # all copies of a dot have the same time
     return with_promise(lean, ballot)
+
+
+def without_expired_value(bytes object_key not None, bytes stored not None, uint64_t time, uint64_t epoch):
+    """Return a *stored* record with a lean promise, for which nobody has asked. Raises CorruptRecordError.
+
+    Return None unless it has an atomic value that expires by the timestamp *time*, and is no newer than *epoch*.
+    """
+    cdef Local local
+    cdef Record held
+    cdef Register register
+    if not is_atomic(object_key):
+        return None
+    held = load_stored(stored, &local)
+    register = register_of(held)
+    if not register.is_over(time) or held.dots[0].time > epoch:
+        return None
+    return stored_bytes(_lean_promise(held, register, promised(held) + STEPS), &local)
 
 
 cdef int commit_from_reserve(Replica replica, bint can_wait) except -1:

@@ -6,6 +6,7 @@ is gone, and offers it again.
 
 from collections import deque
 
+from dynafast.errors import CorruptRecordError
 from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
 
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
@@ -15,7 +16,7 @@ cimport cython
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw, store_be
-from dynafast._ext.data.atomic cimport is_atomic, is_decided
+from dynafast._ext.data.atomic cimport is_atomic, is_decided, register_of
 from dynafast._ext.data.reaping cimport has_atomic_value, newest_time
 from dynafast._ext.data.record cimport RETRY_MS, Record, gc_due
 from dynafast._ext.data.records cimport POSITION_SIZE, Records
@@ -29,6 +30,7 @@ cdef enum:
     PAGE_OVERHEAD = 1024
     BALLOTS_MS = 1000               # how far above an epoch of the far future the ballots under it can be
     GRACE_MIN_MS = 2000
+    VALUE_GRACE_MIN_MS = 6000
 
 assert RETRY_MS == TIMEOUT_MAX_MS, "GC, sessions and the gateway rely on no write taking effect later than this."
 
@@ -60,12 +62,13 @@ cdef class GarbagePage:
         digests: object key -> the digest of its record.
         partitions: those of the keys -> their route.
         newest: the newest timestamp in any of the records.
+        expiry: if GC is to take atomic values with these records, the latest expiry among them; else 0.
         begun_ns, found_ns: when the first record was added, and the last.
     """
 
     cdef readonly tuple peers
     cdef readonly dict digests, partitions
-    cdef readonly uint64_t newest
+    cdef readonly uint64_t newest, expiry
     cdef readonly int64_t begun_ns, found_ns
     cdef Py_ssize_t stored_bytes, memory_bytes
 
@@ -98,15 +101,16 @@ cdef class PageQueue:
     Attributes:
         routes: that of each partition; None: the queue takes none of its records.
         ready: the pages that are complete, oldest first.
-        filling: `GarbagePage.peers` -> the page that takes the next such record.
+        filling: (`GarbagePage.peers`, whether it has an expiry) -> the page that takes the next such record.
         size: the bytes of memory in use.
+        value_pages: how many of the pages have an expiry.
         page_keys: how many keys make a page complete, up to `PAGE_KEYS`.
     """
 
     cdef readonly list routes
     cdef readonly object ready
     cdef readonly dict filling
-    cdef readonly Py_ssize_t size
+    cdef readonly Py_ssize_t size, value_pages
     cdef public Py_ssize_t page_keys
     cdef Py_ssize_t capacity
     cdef bint mixes
@@ -125,28 +129,32 @@ cdef class PageQueue:
         """Whether the queue will soon have to turn records away."""
         return 2 * self.size >= self.capacity
 
-    cdef int add(self, Py_ssize_t partition, bytes key, Record record, int64_t now_ns) except -1:
+    cdef bint add(self, Py_ssize_t partition, bytes key, Record record, uint64_t expiry, int64_t now_ns) except -1:
+        """Return whether the record is in the queue now. *expiry*: see `GarbagePage`."""
         cdef tuple route = self.routes[partition], peers = () if self.mixes else route
+        cdef tuple kind = (peers, expiry != 0)
         cdef Py_ssize_t size = KEY_OVERHEAD + len(key)
         cdef GarbagePage page
         if route is None or self.size >= self.capacity:
-            return 0
+            return False
         digest, page = record.hash(), self.queued.get(key)
         if page is not None and page.digests[key] == digest:
-            return 0
-        if (page := self.filling.get(peers)) is None:
-            page = self.filling[peers] = GarbagePage()
+            return True
+        if (page := self.filling.get(kind)) is None:
+            page = self.filling[kind] = GarbagePage()
             page.peers, page.digests, page.partitions, page.begun_ns = peers, {}, {}, now_ns
             size += PAGE_OVERHEAD
+            self.value_pages += expiry != 0
         self.queued[key], page.digests[key] = page, digest
         page.partitions.setdefault(partition, route)
         page.newest, page.found_ns = max(page.newest, newest_time(record), record.top_stamp()), now_ns
+        page.expiry = max(page.expiry, expiry)
         page.stored_bytes += len(key) + record.value_bytes()
         page.memory_bytes += size
         self.size += size
         if len(page.digests) >= self.page_keys or page.stored_bytes >= PAGE_BYTES:
-            self.ready.append(self.filling.pop(peers))
-        return 0
+            self.ready.append(self.filling.pop(kind))
+        return True
 
     def seal(self):
         """Make the incomplete pages `ready` too. Return whether there were any."""
@@ -166,6 +174,19 @@ cdef class PageQueue:
             if self.queued.get(key) is page:
                 del self.queued[key]
         self.size -= page.memory_bytes
+        self.value_pages -= page.expiry != 0
+
+
+cdef bint _is_plain(Record record) except -1:
+    """Whether nothing in the record of an expired atomic value calls for a tombstone.
+
+    A promise above the state does, since an agreement is half done. So does a fencing token, which must outlast its
+    value by a minute.
+    """
+    try:
+        return is_decided(record) and register_of(record).fence == 0
+    except CorruptRecordError:
+        return False
 
 
 @cython.final
@@ -174,27 +195,36 @@ cdef class Triage:
 
     Args:
         table: the request path of the node.
-        expired: takes the atomic values that have expired.
-        tombstones: takes the records that have no value left. It has routes where this node leads GC.
+        expired: takes the expired atomic values that an agreement is to turn into tombstones.
+        garbage: takes the records that GC is to delete. It has routes where this node leads GC.
+        takes_values: ``takes_values()`` tells whether GC can take expired atomic values as they are.
         trim: ``trim(object key, digest)`` takes the records whose context is too long.
         unverified: the ids of the peers whose clock is not verified. Its owner keeps it up to date.
 
     Attributes:
         rest_ms: how old a record must be before it is collected.
+        deferred_until: the timestamp until which some expired atomic value is left to GC; 0: none has been.
     """
 
     cdef RequestTable table
-    cdef PageQueue expired, tombstones
-    cdef object trim
+    cdef PageQueue expired, garbage
+    cdef object takes_values, trim
     cdef set unverified
-    cdef public uint64_t rest_ms
+    cdef int64_t asked_ns           # when `takes_values` was last called
+    cdef bint took_values           # what it returned then
+    cdef public uint64_t rest_ms, deferred_until
 
     def __init__(
-        self, RequestTable table not None, *, PageQueue expired not None, PageQueue tombstones not None, trim,
-        set unverified not None,
+        self, RequestTable table not None, *, PageQueue expired not None, PageQueue garbage not None, takes_values,
+        trim, set unverified not None,
     ):
-        self.table, self.expired, self.tombstones = table, expired, tombstones
-        self.trim, self.unverified = trim, unverified
+        self.table, self.expired, self.garbage = table, expired, garbage
+        self.takes_values, self.trim, self.unverified = takes_values, trim, unverified
+        self.asked_ns = -1
+
+    cpdef uint64_t value_grace(self) noexcept:
+        """Return how long GC may take for an expired atomic value, as a difference of timestamps."""
+        return ms_to_time(max(<uint64_t>VALUE_GRACE_MIN_MS, self.rest_ms // 2))
 
     def offer(self, bytes key not None, Record record not None, uint64_t filed):
         """Take a record whose item in the index had the timestamp *filed*; see `GarbageCollector.sweep`.
@@ -208,19 +238,47 @@ cdef class Triage:
         cdef bint has_value = has_atomic_value(key, record)
         if injected("collect-atomic-value"): has_value = False
         if has_value:
+            if again := self.leave_to_gc(partition, key, record, filed):
+                return again
             if self.leads_expiry(partition) or (filed >= due + grace and self.takes_over(partition, record)):
-                self.expired.add(partition, key, record, self.table.now_ns)
+                self.expired.add(partition, key, record, 0, self.table.now_ns)
         else:
             due = max(due, self.ripe_at(key, record))
             if due > now + ms_to_time(2 * RETRY_MS):
                 return 0                    # a wrong clock's time may ripen sooner
             if due > now:                   # only the leader has anything to do then
-                return due + grace if self.tombstones.routes[partition] is None else due
+                return due + grace if self.garbage.routes[partition] is None else due
             if record.expiry() <= now:
-                self.tombstones.add(partition, key, record, self.table.now_ns)
-            elif self.tombstones.routes[partition] is not None:
+                self.garbage.add(partition, key, record, 0, self.table.now_ns)
+            elif self.garbage.routes[partition] is not None:
                 self.trim(key, record.hash())
         return now + grace if filed < due + grace else 0
+
+    cdef uint64_t leave_to_gc(self, Py_ssize_t partition, bytes key, Record record, uint64_t filed) except? 0:
+        """Let GC take an expired atomic value, and return when to look at it again. Return 0 if it needs an agreement.
+
+        GC gets one chance. A value that is still there after the grace period needs an agreement, whatever the cause.
+        """
+        cdef uint64_t now = self.table.replica.gc.over, grace = self.value_grace()
+        cdef uint64_t due = max(record.expiry(), self.ripe_at(key, record))
+        cdef bint leads = self.garbage.routes[partition] is not None
+        if due > now + ms_to_time(self.rest_ms) or filed >= due + grace:
+            return 0
+        if not (self.gc_takes_values() and _is_plain(record)):
+            return 0
+        if not leads and self.leads_expiry(partition):      # its seat is about to move, so nobody leads GC here
+            return 0
+        if leads and due <= now and not self.garbage.add(partition, key, record, record.expiry(), self.table.now_ns):
+            return 0
+        self.deferred_until = max(self.deferred_until, max(due, now) + grace)
+        return due if leads and due > now else max(due, now) + grace
+
+    cdef bint gc_takes_values(self) except -1:
+        """Call `takes_values` once in each turn, since it looks at every member."""
+        if self.asked_ns != self.table.now_ns:
+            self.took_values = self.takes_values()
+            self.asked_ns = self.table.now_ns
+        return self.took_values
 
     cdef bint leads_expiry(self, Py_ssize_t partition) except -1:
         """Whether this node is the first replica that is up and has a verified clock."""

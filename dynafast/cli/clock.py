@@ -25,8 +25,8 @@ def reset_clock(*, data: Path, as_json: bool) -> None:
     Use it when `status` says so, after you have corrected the system clock. If the whole cluster is ahead, stop all
     nodes before you start any of them again: a node follows the time of those that run.
 
-    No data is changed, and GC epochs, ballots and versions are never lowered. A saved time that is not ahead is left
-    alone.
+    GC epochs, ballots and versions are never lowered. If the whole cluster was ahead, the command reads all data, and
+    drops the atomic values that garbage collection had found expired. A saved time that is not ahead is left alone.
     """
     from dynafast.net.recovery import reset_clocks  # here: --help need not wait for RocksDB
 

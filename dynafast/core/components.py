@@ -24,6 +24,7 @@ from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.gc.sweep import Sweep
+from dynafast.core.gc.watermark import Watermark
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.health.availability import Availability
 from dynafast.core.health.certificate import Certificate
@@ -101,6 +102,7 @@ COMPONENTS: tuple[type[Component], ...] = (
     Compaction,
     PageSteps,
     Backlog,
+    Watermark,
     Barriers,
     KeyCollection,
     PageCollection,

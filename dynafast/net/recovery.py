@@ -3,7 +3,7 @@
 import time
 from pathlib import Path
 
-from dynafast.core.cluster import identity
+from dynafast.core.gc.watermark import reset_clock
 from dynafast.errors import ConfigError
 from dynafast.net import roster
 from dynafast.storage.rocks import RocksStore
@@ -28,6 +28,6 @@ def reset_clocks(data: Path) -> dict[Path, int]:
 def _reset_clock(directory: Path) -> int:
     store = RocksStore(directory)
     try:
-        return identity.reset_clock(store, time.time_ns() // 1_000_000)
+        return reset_clock(store, time.time_ns() // 1_000_000)
     finally:
         store.close(clean=False)  # only a node can vouch for what it saves when it stops

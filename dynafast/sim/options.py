@@ -57,6 +57,7 @@ class Options:
     redis_users: int = 0  # who set and delete ordinary keys, beside the clients
     counter_users: int = 0  # programs that add to counters, beside the clients
     pipeline_users: int = 0  # who send pipelines of Redis commands, beside the clients
+    lease_users: int = 0  # who renew atomic values or let them expire, beside the clients
     client_distance_ms: int = 0  # how long bytes take between every other program and any node
     single_faults: tuple[str, ...] = ()  # these strike once, besides those in `weights`
     aims: tuple[str, ...] = ()  # the steps of protocols just after which faults strike

@@ -29,6 +29,7 @@ class FixedOptions(TypedDict, total=False):
     sessions: bool
     hot_users: int
     redis_users: int
+    lease_users: int
     only_busy: bool
     cold_copies: bool
     skew_ms: int
@@ -168,6 +169,13 @@ PROFILES = {
         | {"join": 1, "leave": 1, "remove": 1, "replace": 1},
         options=BUSY | {"clients": 6, "keys": 12, "most_faults": 3, "skew_ms": 1000},
         habits={"think_ms": 30, "timeout_ms": 2000, "atomic": 0.9},
+    ),
+    "leases": Profile(  # atomic values expire. Faults are few, since GC needs some seconds with every member
+        chance=Chance(12),
+        faults=STALLS
+        | {"power": 2, "pause": 2, "step_few": 2, "full": 1, "corrupt": 1, "join": 2, "leave": 1, "weight": 2},
+        options=BUSY | {"clients": 2, "keys": 12, "lease_users": 3, "fault_ms": 3000, "most_faults": 2},
+        habits={"think_ms": 600, "timeout_ms": 2000},
     ),
     "importing": Profile(  # clients import old exports, also of keys whose tombstones have been collected
         chance=Chance(20),

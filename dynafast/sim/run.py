@@ -51,6 +51,7 @@ from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.counters import CounterUsers
 from dynafast.sim.workloads.hot_keys import HotKeys
+from dynafast.sim.workloads.leases import Leases
 from dynafast.sim.workloads.pipelines import PipelineUsers
 from dynafast.sim.workloads.programs import Task
 from dynafast.sim.workloads.redis_users import RedisUsers
@@ -192,6 +193,7 @@ class Simulation(SimulatedCluster):
             RedisUsers(self, self.options.redis_users),
             Visitors(self, self.options.visitors),
             PipelineUsers(self, self.options.pipeline_users),
+            Leases(self, self.options.lease_users),
         ]
         if self.options.counter_users:
             self._counter_users = CounterUsers(self, self.options.counter_users)

@@ -54,6 +54,25 @@ def test_a_node_works_again_and_versions_keep_rising() -> None:
         assert client.status()["members"][0]["warnings"] == []
 
 
+def test_a_reset_drops_only_the_atomic_values_that_the_watermark_covers() -> None:
+    with Cluster(nodes=1) as cluster, cluster.client() as client:
+        node = cluster.nodes[0]
+        client.atomic.put(b"expired", b"value", ttl=3600)
+        client.atomic.put(b"later", b"value", ttl=3 * 3600)
+        client.atomic.put(b"permanent", b"value")
+        client.put(b"ordinary", b"value", ttl=3600)
+        node.stop()
+        store, ahead_ms = RocksStore(node.folder / "data"), int(time.time() + 2 * 3600) * 1000
+        identity.save_clock(store, from_ms(ahead_ms), ahead_ms)
+        identity.save_watermark(store, ahead_ms, from_ms(ahead_ms))
+        store.close(clean=False)
+        assert reset(node.folder / "data") > 0
+        node.start()
+        assert client.atomic.get(b"expired").value is None
+        assert client.atomic.get(b"later").value == client.atomic.get(b"permanent").value == b"value"
+        assert client.get(b"ordinary").value == b"value"
+
+
 def test_a_directory_without_a_node_is_left_alone(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="is not a node's data directory"):
         reset(tmp_path)

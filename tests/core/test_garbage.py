@@ -13,6 +13,7 @@ from dynafast.errors import HintsFullError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.faults.operators import enter
 from dynafast.sim.machines.disk import stored_as
+from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.storage.memory import MemoryStore
 from dynafast.web.metrics import GAUGES
@@ -30,10 +31,10 @@ def started(nodes=3):
     return stage
 
 
-def plant(hosts, count, value=None):
+def plant(hosts, count, value=None, fence=0):
     """Store atomic keys that were deleted, or whose value expired, 100 s ago."""
     time = (hosts[0].node.coordinator.time - from_ms(100_000)) & ~0xFFFF
-    record = accepted_record(Register(value, end=time, version=time), time + 1)
+    record = accepted_record(Register(value, end=time, version=time, fence=fence), time + 1)
     for number in range(count):
         for host in hosts:
             host.node.cluster.replica.merge(stored_as(ATOMIC_PREFIX + b"%r %d" % (value, number)), record)
@@ -87,10 +88,22 @@ def test_a_node_that_cannot_sweep_says_how_much_is_due():
 
 def test_a_single_node_syncs_what_it_expires_although_no_client_writes():
     stage = started(1)
-    plant(stage.hosts, 600, b"value")
+    plant(stage.hosts, 600, b"value", fence=1)
     stage.wait(1)
     replica = stage.hosts[0].node.cluster.replica
     assert (replica.outdated, replica.unsynced) == (600, {})
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_mass_expiry_beyond_the_queue_rewrites_no_value_and_takes_no_minute(monkeypatch, nodes):
+    monkeypatch.setattr(by_page, "QUEUE_BYTES", 200_000)
+    stage = started(nodes)
+    stage.wait(7)
+    for host in stage.hosts:
+        host.node.runner.rest_ms = 60_000
+    plant(stage.hosts, 1500 * nodes, b"value")
+    stage.until(lambda: not any(host.disk.usage()[0] for host in stage.hosts), "all are gone", 25 * SECOND)
+    assert [host.node.cluster.replica.outdated for host in stage.hosts] == [0] * nodes
 
 
 @pytest.mark.slow
@@ -160,6 +173,8 @@ def test_malformed_pages_are_refused_and_the_next_one_is_served():
         (Op.GC_ACCEPT, [KEY], 0, [b"no record"]),
         (Op.GC_ACCEPT, [stored_as(ATOMIC_PREFIX + b"k")], 0, [valued]),
         (Op.GC_FENCE, 2**63, 0),
+        (Op.GC_BARRIER, 2**63, 0),
+        (Op.GC_PASSED, 1, 1, [], -1),
         (Op.GC_FENCED, 1, 1, [[b"node", [0, [None], []]]]),
     ]:
         assert peer.ask(*request)[CODE] == "bad-request", request

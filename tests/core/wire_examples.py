@@ -63,6 +63,8 @@ def examples(cluster):
         (Op.REAP, [{"keys": [[key, 1, [7]]]}]),
         (Op.GC_FENCE, [1, view]),
         (Op.GC_FENCED, [1, view, [[other.id, [1, [2], [3]]]]]),
+        (Op.GC_BARRIER, [1, view]),
+        (Op.GC_PASSED, [1, view, [[other.id, [1, [2], [3]]]], 4]),
         (Op.GC_VERIFY, [[key], bytes(8), view]),
         (Op.GC_REAP, [[key], bytes(8), 0]),
         (Op.GC_PROMISE, [[atomic], 0, 256, bytes(8)]),

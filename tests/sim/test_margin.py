@@ -39,8 +39,14 @@ def change(nodes=3):
 
 def expire():
     stage = watched(nodes=3)
-    stage.change(stage.hosts[0], KEY, "set", b"value", ttl=100)
+    stage.change(stage.hosts[0], KEY, "set", b"value", ttl=100, fence=1)  # the token calls for an agreement
     stage.wait(15)
+
+
+def let_expire():
+    stage = watched(nodes=3)
+    stage.change(stage.hosts[0], KEY, "set", b"value", ttl=3000)
+    stage.wait(20)
 
 
 def read_beside_a_slow_disk():
@@ -100,8 +106,8 @@ def keep_the_seat(change_own, cluster, batch, **changes):
     change_own(cluster, batch, modes=changes["modes"])
 
 
-def verify_alone(ask, steps, op, requests, done):
-    ask(steps, op, {peer: fields for peer, fields in requests.items() if peer.me or op is not Op.GC_VERIFY}, done)
+def verify_alone(ask, steps, requests, done):
+    ask(steps, {peer: one for peer, one in requests.items() if peer.me or one.op is not Op.GC_VERIFY}, done)
 
 
 def stay_in_the_epoch(_enter, cluster, epoch, view):
@@ -122,6 +128,8 @@ def stay_in_the_epoch(_enter, cluster, epoch, view):
         (read_beside_a_slow_disk, "read-unflushed", "promise-is-synced: .* shows a state"),
         (scenario("ballot-from-an-earlier-round"), "late-ballot", "collected-safely: .* which was sent in GC epoch"),
         (scenario("epoch-adopted-before-the-fence"), "fence-at-its-epoch", "collected-safely: .* does not raise"),
+        (let_expire, "verify-without-opening", "collected-safely: .* a renewal"),
+        (let_expire, "watermark-without-clock", "collected-safely: .* after a restart"),
         (scenario("fence-older-than-the-tombstone"), "reap-above-fence", "collected-safely: .* as late"),
     ],
 )
@@ -137,7 +145,7 @@ def test_an_injected_bug_is_noticed_at_its_step(run, bug, failure):
         (join, during(TransferSender, "_give", WITHOUT_SYNC), "promise-is-synced: .* responds to GIVE"),
         (join, during(TransferSender, "_give", around(ClusterState, "change_own", keep_the_seat)), "one-owner"),
         (join, instead(receiver, "steps", without_copying), "quorums-overlap: .* takes a seat"),
-        (delete, during(Barriers, "_handle_barrier", WITHOUT_SYNC), "promise-is-synced: .* responds to GC_FENCE"),
+        (delete, during(Barriers, "_handle_barrier", WITHOUT_SYNC), "promise-is-synced: .* responds to GC_BARRIER"),
         (delete, around(epochs, "enter", stay_in_the_epoch), "collected-safely: .* would accept"),
         (delete, around(PageSteps, "ask", verify_alone), "collected-safely: .* has not verified"),
     ],

@@ -5,6 +5,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.atomic_expiry import AtomicExpiry
+from dynafast.core.gc.sweep import Sweep
 
 SWEEP_NS = 600_000_000_000  # a compaction waits this long at most until the values that have expired are deleted
 NOT_SWEPT = "expired values are not being deleted: see the warnings of dynafast status"
@@ -16,19 +17,32 @@ class Compaction(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._asked: tuple[int, int] | None = None  # timestamp and deadline of a compaction that waits for the sweep
+        self._deferred_until: int | None = None  # see `_is_swept`
         self._swept_ns: int | None = None  # since when it waits only for the agreements on atomic values
 
     def tick(self, now_ns: int) -> None:
         """Begin a compaction once all values are deleted that had expired when it was requested."""
         if self._asked is not None:
             time, deadline_ns = self._asked
-            if now_ns >= deadline_ns or self.cluster.replica.gc.index.is_pending(time):
+            if now_ns >= deadline_ns or not self._is_swept(time):
                 self._swept_ns = None
                 return
             self._swept_ns = self._swept_ns or now_ns
             if not self.runner.component(AtomicExpiry).is_pending(self._swept_ns):
                 self.cluster.store.compact()
                 self._asked = self._swept_ns = None
+
+    def _is_swept(self, time: int) -> bool:
+        """Whether the sweep is done with the values that had expired by the timestamp *time*.
+
+        It leaves most atomic values to GC, and is done with those only when it has looked at them again.
+        """
+        index = self.cluster.replica.gc.index
+        if index.is_pending(time):
+            return False
+        if self._deferred_until is None:
+            self._deferred_until = self.runner.component(Sweep).deferred_until
+        return not index.is_pending(self._deferred_until)
 
     def ops(self) -> Ops:
         """See `Component`."""
@@ -46,6 +60,7 @@ class Compaction(BackgroundTask):
     def _compact(self, connection: Connection, id: int, request: messages.Compact) -> None:
         if request.start:
             self._asked = self.cluster.clock.now(), self.runner.now_ns + SWEEP_NS
+            self._deferred_until = None
             if self.cluster.store.full:  # this releases the reserve, so that clients can delete at once
                 self.cluster.store.compact()
         if self._asked is None:

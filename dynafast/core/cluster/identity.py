@@ -18,6 +18,7 @@ _IDENTITY = b"identity"
 _CLOCK = b"clock"
 _STEADY = b"clock.steady"
 _ERA = b"clock.era"
+_WATERMARK = b"clock.watermark"
 _ENTRY = b"entry/"
 _GIVEN = b"given/"
 _EPOCH = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
@@ -280,19 +281,33 @@ def save_era(store: Store, era: int) -> None:
     store.write(batch)
 
 
-def reset_clock(store: Store, now_ms: int) -> int:
-    """Set the saved time of a stopped node back to *now_ms*, and sync. Return by how many milliseconds; 0: no change.
+def load_watermark(store: Store) -> tuple[int, int]:
+    """Return what `save_watermark` was last given, or zeros."""
+    data = store.read(Family.META, _WATERMARK) or b""
+    return int.from_bytes(data[:8], "big"), int.from_bytes(data[8:], "big")
 
-    That begins a new era. The GC epoch, ballots and versions stay as they are. So does a saved time that is at most
-    `_LEAD_MS` ahead, since that is normal for a running node.
-    """
+
+def save_watermark(store: Store, time_ms: int, epoch: int) -> None:
+    """Store the expiry watermark (`dynafast.core.gc.watermark`), and the GC epoch at that time. The caller syncs."""
+    batch = Batch()
+    batch.put(Family.META, _WATERMARK, time_ms.to_bytes(8, "big") + epoch.to_bytes(8, "big"))
+    store.write(batch)
+
+
+def clock_lead_ms(store: Store, now_ms: int) -> int:
+    """Return how far the saved time is ahead of *now_ms*; 0 if no further than is normal for a running node."""
     lead_ms = to_ms(load_clock(store)[0]) - now_ms
-    if lead_ms <= _LEAD_MS:
-        return 0
+    return lead_ms if lead_ms > _LEAD_MS else 0
+
+
+def set_clock_back(store: Store, now_ms: int) -> None:
+    """Set the saved time of a stopped node back to *now_ms*, and sync; see `dynafast.core.gc.watermark.reset_clock`.
+
+    That begins a new era. The GC epoch, ballots and versions stay as they are.
+    """
     save_era(store, load_era(store) + 1)  # first, so that no crash leaves the earlier time in the old era
     save_clock(store, from_ms(now_ms), now_ms)
     store.sync()
-    return lead_ms
 
 
 def _under(store: Store, prefix: bytes) -> list[tuple[bytes, bytes]]:

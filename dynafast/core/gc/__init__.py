@@ -4,7 +4,8 @@
 
 * **A record in which everything has expired**, including all that it held earlier, needs no agreement. `sweep` deletes
   it on each node.
-* **An expired atomic value** needs a majority. `atomic_expiry` turns a page of them into tombstones.
+* **An expired atomic value** is collected as a tombstone is, once the `watermark` of every member has passed its
+  expiry. While that cannot be done, `atomic_expiry` turns a page of them into tombstones, which needs only a majority.
 * **A tombstone** needs every member. So does any other record that has no valid value left. In `by_page`, the replicas
   verify a page of them, all members pass a `barrier`, and the replicas delete the page.
 * **A context that is too long** is trimmed by `by_key`, where every member looks at every key. `by_page` also sends

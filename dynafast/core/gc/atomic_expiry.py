@@ -1,7 +1,8 @@
 """Deletes expired atomic values, by one agreement for a whole page of them.
 
-A replica cannot drop such a value by itself: a renewal may have reached the others, or may still be in flight. So the
-first replica that is up and has a verified clock leads the two phases of Paxos:
+These are the values that garbage collection (GC) cannot take as they are (`dynafast.core.gc.by_page`), for example
+because a member is down. A replica cannot drop one by itself: a renewal may have reached the others, or may still be in
+flight. So the first replica that is up and has a verified clock leads the two phases of Paxos:
 
 1. GC_PROMISE names each key's expired state. A seat promises the page's ballot where it has accepted that same state.
 2. GC_ACCEPT replaces the state by a tombstone, for the keys that a majority has promised.

@@ -11,6 +11,10 @@ them without reading any record:
 The node that begins a barrier sends GC_FENCE. A member enters the epoch and makes its report in the same turn. The
 first node then sends all members the result in GC_FENCED, so one barrier serves every leader. That matters because each
 new epoch makes the writes in flight retry.
+
+Once all members know them, GC_BARRIER and GC_PASSED take the place of these two requests. A member then also raises
+its `watermark` as it enters the epoch. So no node can renew, under that epoch or a later one, an atomic value that has
+expired by the lowest of the watermarks.
 """
 
 from collections.abc import Callable
@@ -23,16 +27,21 @@ from dynafast import messages
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.reaping import count_clearances
 from dynafast._ext.data.replica import MODE_NONE
+from dynafast._ext.request.triage import GarbagePage
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.page_steps import TIMEOUT_MS
+from dynafast.core.gc.watermark import Watermark
+from dynafast.messages import R
+from dynafast.protocol import Op
 from dynafast.storage.interface import partition_range
 
 BARRIERS_PER_REST = 12  # tombstones rest for a minute, so barriers are at least five seconds apart
 HINT_SEEKS_MAX = 64  # seeks for hints in one report. Partitions that are left unchecked count as unclear
+COLLISIONS_MAX = 2  # so many barriers in a row may fail only because several leaders have begun one at once
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +53,7 @@ class Barrier:
         marks: node id -> its `Barriers.mark` at the barrier.
         busy: the hashes of the busy keys.
         unclear: the unclear partitions.
+        watermark_ms: the lowest expiry watermark of the members; 0 if one has stated none.
     """
 
     epoch: int
@@ -51,6 +61,11 @@ class Barrier:
     marks: dict[bytes, int]
     busy: frozenset[int]
     unclear: frozenset[int]
+    watermark_ms: int
+
+    def ends_renewals(self, page: GarbagePage) -> bool:
+        """Whether the values of a page have expired for every member from this barrier on."""
+        return page.expiry <= from_ms(self.watermark_ms) and page.newest <= self.epoch
 
     def without_busy(self, keys: list[bytes]) -> list[bytes]:
         """Return those of *keys* for which no member had a request in flight."""
@@ -71,6 +86,7 @@ class Barriers(RequestHandler):
         self.on_barrier: Callable[[Barrier], None] = lambda _barrier: None
         self.problem: str | None = None
         self.healed = 0
+        self._watermark = runner.component(Watermark)
         self._is_leading = False
         self._pacer = epochs.EpochPacer(runner)
         self._entered_ns = 0  # when this node last entered a barrier
@@ -79,7 +95,21 @@ class Barriers(RequestHandler):
 
     def ops(self) -> Ops:
         """See `Component`."""
-        return messages.GcFence.served_by(self._handle_barrier) | messages.GcFenced.served_by(self._handle_result)
+        return {
+            **messages.GcFence.served_by(self._handle_barrier),
+            **messages.GcBarrier.served_by(self._handle_barrier),
+            **messages.GcFenced.served_by(self._handle_result),
+            **messages.GcPassed.served_by(self._handle_result),
+        }
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether more barriers have failed in a row than chance explains."""
+        return self._pacer.failures > COLLISIONS_MAX
+
+    def has_watermarks(self) -> bool:
+        """Whether all members run a release that has an expiry watermark."""
+        return all(peer.me or self.cluster.knows(peer, Op.GC_BARRIER) for peer in self.cluster.view.peers)
 
     def mark(self) -> int:
         """Return a number that changes when this node may have lost a record: by a restart, healing or clearance."""
@@ -102,13 +132,20 @@ class Barriers(RequestHandler):
         report = self._report()
         self._is_leading = True
         runner.trace("round.begun", number=epoch)
+        if self.has_watermarks():
+            own = report, self._watermark.advance()
+            self._ask_all(messages.GcBarrier(epoch, view), own, partial(self._take_watermarks, epoch, view))
+        else:
+            self._ask_all(messages.GcFence(epoch, view), report, partial(self._take_reports, epoch, view))
 
-        def own(respond: Respond[messages.BarrierReport]) -> None:
-            runner.after_sync(partial(respond, report, None))
+    def _ask_all(self, request: messages.Request[R], response: R, done: Callable[[Responses[R]], None]) -> None:
+        """Send the other members a *request*. This node's own *response* counts after a sync."""
 
-        others = [peer for peer in cluster.view.peers if not peer.me]
-        requests = dict.fromkeys([*others, cluster.me], messages.GcFence(epoch, view))
-        runner.ask_all(requests, TIMEOUT_MS, partial(self._conclude, epoch, view), own=own)
+        def own(respond: Respond[R]) -> None:
+            self.runner.after_sync(partial(respond, response, None))
+
+        others = [peer for peer in self.cluster.view.peers if not peer.me]
+        self.runner.ask_all(dict.fromkeys([*others, self.cluster.me], request), TIMEOUT_MS, done, own=own)
 
     def _next_epoch(self, newest: int) -> int:
         """Return the epoch of a new barrier.
@@ -119,18 +156,26 @@ class Barriers(RequestHandler):
         replica = self.cluster.replica
         return max(replica.epoch + 1, newest, replica.gc.over - from_ms(self.runner.rest_ms))
 
-    def _conclude(self, epoch: int, view: int, responses: Responses[messages.BarrierReport]) -> None:
+    def _take_reports(self, epoch: int, view: int, responses: Responses[messages.BarrierReport]) -> None:
+        reports = [(peer.id, report) for peer, report in responses.results.items()]
+        self._conclude(messages.GcFenced(epoch, view, reports), responses)
+
+    def _take_watermarks(self, epoch: int, view: int, responses: Responses[tuple[messages.BarrierReport, int]]) -> None:
+        reports = [(peer.id, report) for peer, (report, _) in responses.results.items()]
+        watermarks_ms = [time_ms for _, time_ms in responses.results.values()]
+        self._conclude(messages.GcPassed(epoch, view, reports, min(watermarks_ms, default=0)), responses)
+
+    def _conclude(self, result: messages.GcFenced, responses: Responses[R]) -> None:
         self._is_leading = False
         for error in responses.errors.values():
             epochs.catch_up(self.cluster, error)
         if responses.problem is not None:
             self._fail(responses.problem)
-        elif view != epochs.view_hash(self.cluster):
+        elif result.view != epochs.view_hash(self.cluster):
             self._fail("the members have changed")
         else:
-            result = messages.GcFenced(epoch, view, [(peer.id, report) for peer, report in responses.results.items()])
             barrier = _combined(result)
-            self.runner.trace("round.agreed", number=epoch, busy=len(barrier.busy), unclear=len(barrier.unclear))
+            self.runner.trace("round.agreed", number=result.epoch, busy=len(barrier.busy), unclear=len(barrier.unclear))
             others = [peer for peer in responses.results if not peer.me]
             self.runner.ask_all(dict.fromkeys(others, result), TIMEOUT_MS)
             self._passed(barrier)
@@ -153,10 +198,14 @@ class Barriers(RequestHandler):
 
     # ---- the members
 
-    def _handle_barrier(self, connection: Connection, id: int, request: messages.GcFence) -> None:
+    def _handle_barrier(self, connection: Connection, id: int, request: messages.GcFence | messages.GcBarrier) -> None:
         epochs.enter(self.cluster, request.epoch, request.view)
         self._pause()
-        self.runner.after_sync(partial(request.reply, connection, id, self._report()))
+        report = self._report()
+        if isinstance(request, messages.GcBarrier):
+            self.runner.after_sync(partial(request.reply, connection, id, (report, self._watermark.advance())))
+        else:
+            self.runner.after_sync(partial(request.reply, connection, id, report))
 
     def _handle_result(self, connection: Connection, id: int, request: messages.GcFenced) -> None:
         connection.reply(id, None)
@@ -198,4 +247,5 @@ def _combined(result: messages.GcFenced) -> Barrier:
     marks = {id: mark for id, (mark, _, _) in result.reports}
     busy = frozenset(hash for _, (_, hashes, _) in result.reports for hash in hashes)
     unclear = frozenset(partition for _, (_, _, partitions) in result.reports for partition in partitions)
-    return Barrier(result.epoch, result.view, marks, busy, unclear)
+    watermark_ms = result.watermark_ms if isinstance(result, messages.GcPassed) else 0
+    return Barrier(result.epoch, result.view, marks, busy, unclear, watermark_ms)

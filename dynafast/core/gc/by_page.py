@@ -10,6 +10,12 @@ If a tombstone is deleted while an older value is left anywhere, that value come
 The order matters. A replica that verifies only after it has entered the epoch may have sent an older value under that
 epoch, which nobody would refuse. Such a page waits for the next barrier.
 
+An expired atomic value takes the same steps, without becoming a tombstone first. Its page also needs an *opening*
+barrier before step 1, whose watermark covers the expiry. Otherwise a delayed renewal could reach a replica that has
+verified: one read would then find nothing on the other replicas, and a later one the renewed value. After the opening,
+no renewal can arise or arrive. One that exists already is on a replica, which then does not verify, or else in a
+partition that the opening leaves unclear.
+
 A page mixes all partitions of its leader, and each replica gets its share of the keys. In a large cluster few keys have
 the same replicas, so a separate page for each set of replicas would be tiny.
 
@@ -36,6 +42,7 @@ from dynafast.core.gc.backlog import Backlog
 from dynafast.core.gc.barrier import Barrier, Barriers
 from dynafast.core.gc.by_key import OBJECTIONS, KeyCollection
 from dynafast.core.gc.page_steps import WINDOW_PAGES, PageSteps, route
+from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import BadRequestError
 from dynafast.protocol import Op
 
@@ -55,11 +62,12 @@ class _Witness(NamedTuple):
 
 @dataclass(slots=True)
 class _Verified:
-    """Those *keys* of a page that all its replicas have, under one view."""
+    """Those *keys* of a page that all its replicas have, under one view. Only values have an *opening* barrier."""
 
     page: GarbagePage
     keys: list[bytes]
     view: int
+    opening: Barrier | None
     witnesses: list[_Witness] = field(default_factory=list)
 
     def has_same_replicas(self, barrier: Barrier) -> bool:
@@ -69,6 +77,14 @@ class _Verified:
     def is_intact(self, barrier: Barrier) -> bool:
         """Whether no replica can have lost a tombstone since it verified. One that has could accept an older value."""
         return all(witness.mark == barrier.marks.get(witness.id) for witness in self.witnesses)
+
+    def is_opening_valid(self, barrier: Barrier) -> bool:
+        """Whether no replica can have lost a renewal since the opening. A copy could still reach another replica."""
+        return self.opening is None or (self.opening.view == barrier.view and self.opening.marks == barrier.marks)
+
+    def unclear(self, barrier: Barrier) -> frozenset[int]:
+        """Return the partitions in which a node that has not verified may have had another record."""
+        return barrier.unclear if self.opening is None else barrier.unclear | self.opening.unclear
 
     def precedes(self, barrier: Barrier) -> bool:
         """Whether every replica has verified before it entered the barrier."""
@@ -103,6 +119,8 @@ class PageCollection(BackgroundTask):
         self._sealed_ns = 0
         self._verifying = 0
         self._verify_ns = 0  # after a failure: when to verify again
+        self._latest: Barrier | None = None
+        self._unopened: list[GarbagePage] = []  # pages of values that wait for their opening barrier
         self._verified: list[_Verified] = []
         self._past_barrier: deque[tuple[_Verified, Barrier]] = deque()
         self._reaps: dict[int, _Reap] = {}  # by their slot in the window
@@ -136,6 +154,24 @@ class PageCollection(BackgroundTask):
             return False
         return self._backlog.expired == 0 or self._hindrance() is None
 
+    @property
+    def has_enough_values(self) -> bool:
+        """Whether the sweep should wait for this task. A value that found the queue full would need an agreement."""
+        if not (self.queue.value_pages and self.queue.is_crowded) or epochs.obstacle(self) is not None:
+            return False
+        is_reap_failing = any(reap.retry_ns is not None for reap in self._reaps.values())
+        return not (self._failure or self._barriers.is_failing or is_reap_failing)
+
+    def takes_values(self) -> bool:
+        """Whether expired atomic values can wait for this task, because every member is ready to raise its watermark.
+
+        Otherwise an agreement takes them off the disks sooner, since it needs only a majority.
+        """
+        cluster, unverified = self.cluster, self.runner.component(Timekeeper).unverified
+        if cluster.store.full or any(peer.full or peer.id in unverified for peer in cluster.view.peers):
+            return False
+        return self._barriers.has_watermarks() and epochs.obstacle(self) is None
+
     def seal(self) -> None:
         """Called when the sweep has found all that is due. Queue the incomplete page, but not too often.
 
@@ -166,8 +202,9 @@ class PageCollection(BackgroundTask):
             self._collect_by_key()
             return
         self._verify_next()
-        if self._verified and self._barriers.is_due(hurry=self.queue.is_crowded):
-            self._barriers.begin(max(verified.page.newest for verified in self._verified))
+        if (self._verified or self._unopened) and self._barriers.is_due(hurry=self.queue.is_crowded):
+            pages = [*self._unopened, *(verified.page for verified in self._verified)]
+            self._barriers.begin(max(page.newest for page in pages))
 
     def _knows_pages(self, peer: Peer) -> bool:
         return peer.me or self.cluster.knows(peer, Op.GC_FENCE)
@@ -177,9 +214,11 @@ class PageCollection(BackgroundTask):
         ready.extend(verified.page for verified in self._verified)
         self._verified, self._failure, self._barriers.problem = [], None, None
         while ready and self._by_key.waiting + len(ready[0].digests) <= by_key.WAITING_MAX:
-            for key, digest in ready[0].digests.items():
-                self._by_key.add(key, digest)
-            self.queue.release(ready.popleft())
+            page = ready.popleft()
+            if not page.expiry:  # values have no opening barrier here, so the index offers them for an agreement
+                for key, digest in page.digests.items():
+                    self._by_key.add(key, digest)
+            self.queue.release(page)
 
     # ---- the leader verifies
 
@@ -191,11 +230,18 @@ class PageCollection(BackgroundTask):
             if not self.queue.is_current(page):
                 self.queue.release(page)
                 continue
+            if self._lacks_opening(page):
+                self._unopened.append(page)
+                continue
             self._verifying += 1
-            verified = _Verified(page, sorted(page.digests), epochs.view_hash(self.cluster))
+            opening = self._latest if page.expiry else None
+            verified = _Verified(page, sorted(page.digests), epochs.view_hash(self.cluster), opening)
             shares = page.shares(verified.keys, self.cluster.replica)
             requests = {peer: messages.GcVerify(keys, page.pack(keys), verified.view) for peer, keys in shares.items()}
             self._steps.ask(requests, partial(self._take_verdicts, verified, shares))
+
+    def _lacks_opening(self, page: GarbagePage) -> bool:
+        return page.expiry > 0 and (self._latest is None or not self._latest.ends_renewals(page))
 
     def _take_verdicts(
         self, verified: _Verified, shares: dict[Peer, list[bytes]], responses: Responses[messages.Verdicts]
@@ -230,15 +276,27 @@ class PageCollection(BackgroundTask):
     # ---- the leader reaps
 
     def _pass_barrier(self, barrier: Barrier) -> None:
+        self._latest = barrier
+        self._open_pages(barrier)
         waiting, self._verified = self._verified, []
         for verified in waiting:
-            if not (verified.has_same_replicas(barrier) and verified.is_intact(barrier)):
+            is_valid = verified.has_same_replicas(barrier) and verified.is_intact(barrier)
+            if not (is_valid and verified.is_opening_valid(barrier)):
                 self.queue.ready.append(verified.page)
             elif verified.precedes(barrier) and verified.is_covered(barrier):
                 self._past_barrier.append((verified, barrier))
             else:
                 self._verified.append(verified)
         self._reap_next()
+
+    def _open_pages(self, barrier: Barrier) -> None:
+        """Let the pages that have waited for a barrier continue. If a member has no watermark, give them up."""
+        pages, self._unopened = self._unopened, []
+        if barrier.watermark_ms:
+            self.queue.ready.extendleft(reversed(pages))
+        else:
+            for page in pages:
+                self.queue.release(page)
 
     def _reap_next(self) -> None:
         for slot in range(WINDOW_PAGES):
@@ -253,11 +311,12 @@ class PageCollection(BackgroundTask):
         keys = barrier.without_busy(verified.keys)
         if len(keys) < len(verified.keys):
             self._objection = "a member has a request in flight"
-        if barrier.unclear.isdisjoint(verified.page.partitions):
+        unclear = verified.unclear(barrier)
+        if unclear.isdisjoint(verified.page.partitions):
             return keys
         cleared = []
         for key in keys:
-            if self.cluster.partition_of(key) in barrier.unclear:
+            if self.cluster.partition_of(key) in unclear:
                 self._by_key.add(key, verified.page.digests[key])
             else:
                 cleared.append(key)

@@ -15,6 +15,7 @@ May not: delete anything that a client could still see anywhere. The simulator h
 from contextlib import suppress
 from functools import partial
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.data.gc import STEP_COST
 from dynafast._ext.request.triage import Triage
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
@@ -55,12 +56,14 @@ class Sweep(BackgroundTask):
         self._triage = Triage(
             runner.requests,
             expired=self._expiry.queue,
-            tombstones=self._collection.queue,
+            garbage=self._collection.queue,
+            takes_values=self._collection.takes_values,
             trim=runner.component(KeyCollection).add,
             unverified=self._timekeeper.unverified,
         )
         self._offer, self._admission = self._triage.offer, runner.admission
         self._steps, self._sizer = runner.component(PageSteps), runner.admission.sizer(STEP_COST)
+        self._has_restarted = cluster.store.boot > 1  # until the first step
         self._has_swept = False  # whether the last step has found due items
         self._waiting = False  # whether the next step waits for a gap, or for its records
         self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
@@ -77,6 +80,11 @@ class Sweep(BackgroundTask):
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
         return {"expired": self.cluster.replica.gc.expired}
+
+    @property
+    def deferred_until(self) -> int:
+        """The timestamp by which the sweep looks again at every expired atomic value that it has left to GC."""
+        return self._triage.deferred_until
 
     def tick(self, now_ns: int) -> None:
         """Read some more pages. Also warn if a write has lowered the rank of its key: only GC may forget a rank."""
@@ -97,6 +105,9 @@ class Sweep(BackgroundTask):
         if now is None or (self.cluster.store.is_slow and not prefetched and self._prefetch(now)):
             return
         self._triage.rest_ms = self.runner.rest_ms
+        if self._has_restarted:  # what the last start has left to GC is not known
+            self._triage.deferred_until = now + from_ms(self.runner.rest_ms) + self._triage.value_grace()
+            self._has_restarted = False
         self._expiry.queue.page_keys = self._steps.page_keys(Op.GC_PROMISE, Op.GC_ACCEPT)
         self._collection.queue.page_keys = self._steps.page_keys(Op.GC_VERIFY, Op.GC_REAP)
         try:
@@ -110,7 +121,7 @@ class Sweep(BackgroundTask):
 
     def _read_pages(self, now: int) -> bool:
         """Read some items that are due, and a page of candidates. Return whether more are to come."""
-        if self._expiry.is_behind:
+        if self._expiry.is_behind or self._collection.has_enough_values:
             return False
         swept = self._sweep(now)
         return self._review(now) or swept

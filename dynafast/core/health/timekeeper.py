@@ -247,6 +247,12 @@ class Timekeeper(BackgroundTask):
             self.runner.trace("clock.stepped", by_ms=steady_ms - self._clock.steady_ms)
         self._clock.step(steady_ms)
 
+    def is_settled(self, for_ns: int) -> bool:
+        """Whether the clock is verified, and has not stepped for so long. A single host need not wait."""
+        self._check_gap()
+        clock = self._clock
+        return clock.verified and (clock.alone or self.runner.now_ns - clock.stepped_ns >= for_ns)
+
     def expired_by(self, margin_ms: int) -> int | None:
         """Return the time by which values have expired at every peer that is connected; None if that is not known.
 

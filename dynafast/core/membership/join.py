@@ -11,7 +11,7 @@ from typing import Any
 from dynafast._ext.clock import from_ms, to_ms
 from dynafast._ext.codec import frame
 from dynafast.core.cluster.entries import Entry
-from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock, save_era
+from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock, save_era, save_watermark
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage, save_stage
 from dynafast.errors import PeerProtocolError, RefusedError
@@ -145,10 +145,13 @@ def enter(store: Store, entry: Entry, response: dict[str, Any], *, system_ms: in
     members = [*_entries_in(welcome), entry]
     if "time" in welcome:  # the system clock of the new node may be wrong
         time = welcome["time"]
+        watermark_ms, epoch = welcome.get("watermark", (0, 0))
         if welcome.get("unverified"):
             # The seed may have followed the wrong clocks of its region. They must not gain this node's vote.
-            time = min(time, from_ms(max(system_ms, 0)))
+            # The seed's expiry watermark was verified, and binds every member.
+            time = min(time, from_ms(max(system_ms, watermark_ms)))
         save_clock(store, time, to_ms(time))
+        save_watermark(store, watermark_ms, epoch)
     if "era" in welcome:
         save_era(store, welcome["era"])
     return _remember(store, identity, members, number=welcome["round"], stage=welcome.get("stage", 0))

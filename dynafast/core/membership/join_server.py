@@ -10,7 +10,7 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.entries import Entry
-from dynafast.core.cluster.identity import load_era
+from dynafast.core.cluster.identity import load_era, load_watermark
 from dynafast.core.cluster.regions import zone_problem, zone_remedy
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.formats.switch import FormatSwitch
@@ -188,6 +188,8 @@ class JoinServer(BackgroundTask):
             response["era"] = era
         if self.cluster.facts.regions and not self.cluster.clock.verified:
             response["unverified"] = True
+        if any(watermark := load_watermark(self.cluster.store)):
+            response["watermark"] = list(watermark)
         connection.reply(id, {**response, "time": from_ms(self.cluster.clock.steady_ms)})
         self.runner.trace("join.admitted", name=name)
 

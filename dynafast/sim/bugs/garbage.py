@@ -3,7 +3,9 @@
 from typing import Any
 
 from dynafast._ext.data import reaping, replica
-from dynafast._ext.data.record import NEVER
+from dynafast._ext.data.atomic import Register, accepted_record, holds_value, is_atomic_key, is_decided, register_of
+from dynafast._ext.data.record import NEVER, Record
+from dynafast.core.cluster import identity
 from dynafast.core.gc import barrier, epochs
 from dynafast.core.gc.atomic_expiry import AtomicExpiry
 from dynafast.core.gc.barrier import Barrier, Barriers
@@ -11,12 +13,29 @@ from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection, _ReapedPages, _Verified
 from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.gc.sweep import Sweep
-from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, Patch, around, during, instead, nothing, showing
+from dynafast.core.gc.watermark import Watermark
+from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.core.membership import join
+from dynafast.sim.bugs.patches import (
+    WITHOUT_SYNC,
+    Bug,
+    Function,
+    Patch,
+    around,
+    during,
+    expecting,
+    instead,
+    nothing,
+    showing,
+)
 from dynafast.storage.interface import Batch
 
 revives = showing("story: stays deleted")
 reaps_early = showing("story: the tombstone stays")
 stops_gc = showing("story: the tombstone is collected")
+returns = showing(*expecting("stays expired"), "collected-safely: verifies the expired value")
+loses_valid = showing(*expecting("the valid value survives"))
+waits_for_gc = showing(*expecting("an agreement ends the value"), "garbage-goes: the expired value")
 loses_renewal = showing("story: the renewal holds")
 
 
@@ -42,6 +61,46 @@ def _take_changed_records(due: Function, rounds: KeyCollection, now_ns: int) -> 
         if (record := rounds.cluster.replica.read(key)) is not None:
             waiting.digest = record.digest()
     return due(rounds, now_ns)
+
+
+def _take_highest_watermark(take: Function, barriers: Barriers, epoch: int, view: int, responses: Any) -> None:
+    highest_ms = max((time_ms for _, time_ms in responses.results.values()), default=0)
+    responses.results = {peer: (report, highest_ms) for peer, (report, _) in responses.results.items()}
+    take(barriers, epoch, view, responses)
+
+
+def _collect_values_by_key(tick: Function, collection: PageCollection, now_ns: int) -> None:
+    if not all(map(collection._knows_pages, collection.cluster.view.peers)):
+        for page in collection.queue.ready:
+            for key, digest in page.digests.items():
+                collection._by_key.add(key, digest)
+    tick(collection, now_ns)
+
+
+def _with_any_epoch(load: Function, store: object) -> tuple[int, int]:
+    return load(store)[0], NEVER
+
+
+def _always_first_look(init: Function, sweep: Any, *given: object) -> None:
+    init(sweep, *given)
+    sweep._offer = lambda key, record, _filed: sweep._triage.offer(key, record, 0)
+
+
+def _show_no_token(init: Function, sweep: Any, *given: object) -> None:
+    def offer(key: bytes, record: Record, filed: int) -> object:
+        if is_atomic_key(key) and holds_value(record) and is_decided(record):
+            state = register_of(record)
+            twin = Register(state.value, end=state.end, version=state.version, changes=state.changes)
+            record = accepted_record(twin, record.versions[0][1])
+        return sweep._triage.offer(key, record, filed)
+
+    init(sweep, *given)
+    sweep._offer = offer
+
+
+def _offer_without_rest(sweep_once: Function, sweep: Any, now: int) -> object:
+    sweep._triage.rest_ms = 0
+    return sweep_once(sweep, now)
 
 
 BUGS = {
@@ -107,4 +166,40 @@ BUGS = {
     "expire-without-takeover": Bug("full-leader-without-the-value", ("story: the value is deleted",)),
     "promise-rewrites-value": Bug("expiry-on-full-disks", ("story: the value is deleted",)),
     "full-disk-refuses-reads": Bug("expired-key-read-on-full-disks", ("story: the read succeeds",)),
+    # The next bugs concern the atomic values that GC takes without a tombstone.
+    "verify-without-opening": returns(
+        "renewal-after-the-verification", instead(PageCollection, "_lacks_opening", lambda *_: False)
+    ),
+    "opening-below-expiry": returns("renewal-by-a-lagging-member", _always(Barrier, "ends_renewals")),
+    "highest-watermark": returns(
+        "renewal-by-a-lagging-member", around(Barriers, "_take_watermarks", _take_highest_watermark)
+    ),
+    "opening-without-hints": returns(
+        "renewal-kept-as-a-hint", instead(_Verified, "unclear", lambda _, last: last.unclear)
+    ),
+    "opening-despite-loss": returns("renewal-lost-after-the-opening", _always(_Verified, "is_opening_valid")),
+    "value-by-key-unopened": waits_for_gc(
+        "rollback-before-the-opening", around(PageCollection, "tick", _collect_values_by_key)
+    ),
+    "watermark-without-clock": returns("restart-amid-a-reap", instead(Watermark, "_save_clock", nothing)),
+    "reset-forgets-watermark": returns("reset-amid-a-reap", instead(identity, "load_watermark", lambda _: (0, 0))),
+    "join-without-watermark": returns("join-amid-a-collection", instead(join, "save_watermark", nothing)),
+    "watermark-after-a-step": loses_valid("barrier-just-after-a-wrong-step", _always(Timekeeper, "is_settled")),
+    "reset-drops-later-values": loses_valid(
+        "value-written-after-a-reset", around(identity, "load_watermark", _with_any_epoch)
+    ),
+    "value-waits-for-all": waits_for_gc("value-while-a-member-is-down", _always(PageCollection, "takes_values")),
+    "watermark-of-earlier-release": waits_for_gc(
+        "value-beside-an-earlier-release", _always(Barriers, "has_watermarks")
+    ),
+    "value-waits-forever": waits_for_gc("value-that-gc-does-not-take", around(Sweep, "__init__", _always_first_look)),
+    "collect-fencing-token": Bug(
+        "expired-value-with-a-fencing-token", expecting("is fenced"), around(Sweep, "__init__", _show_no_token)
+    ),
+    "collect-young-value": Bug(
+        "retry-after-a-short-ttl", expecting("finds its outcome"), around(Sweep, "_sweep", _offer_without_rest)
+    ),
+    "compact-before-gc": Bug(
+        "compaction-after-an-expiry", expecting("waits for the value"), instead(Sweep, "deferred_until", 0)
+    ),
 }

@@ -10,7 +10,7 @@ These rules are about the disks instead, and apply to every key, whoever uses it
 4. Other nodes hear of a member entry only once its node has synced it (``promise-is-synced``).
 
 The first rule establishes the margin, and the others cover every step that could reduce it. The modules `promises`,
-`votes` and `epochs` check the steps of the protocols on which these rules rely.
+`votes`, `epochs` and `expiry` check the steps of the protocols on which these rules rely.
 """
 
 from collections import defaultdict
@@ -20,6 +20,7 @@ from dynafast._ext.data.atomic import is_atomic_key, register_of
 from dynafast._ext.data.record import Record
 from dynafast.protocol import ATOMIC_PREFIX, Op, Status
 from dynafast.sim.checks import excuses
+from dynafast.sim.checks.expiry import ExpiryWatch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import covers, dots_of, lacks, live_dots, states, values_of
 from dynafast.sim.checks.losses import context_of
@@ -53,6 +54,7 @@ class MarginWatch:
         self._sim = sim
         self._ownership = Ownership(sim)
         self._votes = VoteWatch(sim)
+        self._expiry = ExpiryWatch(sim, self._ownership)
         self._legacies: dict[tuple[int, int], list[Legacy]] = {}  # by partition and seat
         self._forgotten_ns: dict[bytes, int] = {}  # object key -> when a disk last deleted it as expired or collected
         # For each object key and replaced value: the highest GC epoch in which a node had it, and its expiry.
@@ -61,7 +63,8 @@ class MarginWatch:
     # ---- rule 1: responses
 
     def requested(self, request: Served) -> None:
-        """See `TrafficListener`."""
+        """See `TrafficListener`. Raises ViolationError."""
+        self._expiry.requested(request)
 
     def responded(self, request: Served, response: list[Any]) -> None:
         """See `TrafficListener`. Raises ViolationError."""
@@ -110,6 +113,7 @@ class MarginWatch:
     def changed(self, host: Host, family: Family, key: bytes, before: bytes | None, after: bytes | None) -> None:
         """Take an entry that the store of a machine has just written or deleted. Raises ViolationError."""
         if family is Family.META:
+            self._expiry.changed(host, key, before, after)
             if key.startswith(ENTRY) and after is not None:
                 self._entry_changed(host, before, after)
         elif after is not None:
@@ -198,7 +202,9 @@ class MarginWatch:
         kept, replaced = values_of(key, after), self._replaced[key]
         for dot, end in values_of(key, before).items():
             if dot not in kept:
-                replaced[dot] = max(replaced.get(dot, (0, 0)), (host.node.cluster.replica.epoch, end))
+                # ``reset-clock`` drops values while the node is down.
+                epoch = host.node.cluster.replica.epoch if host.up else synced_epoch(host)
+                replaced[dot] = max(replaced.get(dot, (0, 0)), (epoch, end))
 
     def _check_departure(self, host: Host) -> None:
         """A node that leaves takes its disk along. Its seats have moved already, but its hints may not be lost."""

@@ -5,7 +5,7 @@ from random import Random
 from typing import Any
 
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
-from dynafast.core.cluster import identity
+from dynafast.core.gc import watermark
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults import failures
@@ -58,7 +58,7 @@ def reset_clock(host: Host) -> None:
     host.kill()
     host.world.trace(f"reset-clock {host.name}")
     host.disk.reopen()
-    identity.reset_clock(host.disk, EPOCH_MS + host.world.now // MS + host.skew_ms)
+    watermark.reset_clock(host.disk, EPOCH_MS + host.world.now // MS + host.skew_ms)
 
 
 def reset_nodes_ahead(sim: SimulatedCluster) -> None:

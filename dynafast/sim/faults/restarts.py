@@ -1,8 +1,10 @@
 """Restarts at the worst moment, which independent faults of single machines would almost never cause."""
 
+from contextlib import suppress
 from functools import partial
 from random import Random
 
+from dynafast.errors import StoreError
 from dynafast.sim.faults.failures import a_host, a_while
 from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -62,7 +64,8 @@ def leap_alone(sim: SimulatedCluster, rng: Random) -> str:
         for host in sim.hosts:
             host.set_clock(0)
         for host in followers:
-            host.node.cluster.clock.tick()  # as for a write, which saves the time
+            with suppress(StoreError):  # an aimed fault may have filled the disk
+                host.node.cluster.clock.tick()  # as for a write, which saves the time
             host.kill()
             sim.heal_later(a_while(rng), partial(sim.restart, host))
 

@@ -1,4 +1,8 @@
-"""Scenarios in which atomic values expire in pages. A node without a seat plays the slow leader of a renewal."""
+"""Scenarios in which an agreement ends expired atomic values.
+
+The values have a fencing token, so garbage collection does not take them as they are. A node without a seat plays the
+slow leader of a renewal.
+"""
 
 from collections.abc import Callable
 
@@ -22,7 +26,7 @@ RESERVE_BYTES = len(VALUE) // 2
 def _plant(cluster: ScenarioCluster, *, age_s: int = 10, hosts: list[Host] | None = None) -> int:
     """Give the replicas a value that expired *age_s* ago, and return its ballot. The sweep lags by six seconds."""
     promise = _ballot(cluster, -age_s - 1)
-    record = accepted_record(Register(VALUE, end=promise + from_ms(1000), version=promise), promise + 1)
+    record = accepted_record(Register(VALUE, end=promise + from_ms(1000), version=promise, fence=1), promise + 1)
     for host in hosts or cluster.holders(KEY):
         host.node.cluster.replica.merge(OBJECT_KEY, record)
     return promise + 1

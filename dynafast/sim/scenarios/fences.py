@@ -404,8 +404,9 @@ def tombstone_goes_in_time(cluster: ScenarioCluster) -> None:
 def tombstone_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
     """One member knows no barriers, so `KeyCollection` collects the tombstone."""
     deletion = _Deletion(cluster)
-    del deletion.last.node.runner._handlers[Op.GC_FENCE]
-    deletion.leader.node.cluster.peer_ops[deletion.last.id] -= {Op.GC_FENCE}
+    for op in (Op.GC_FENCE, Op.GC_BARRIER):
+        del deletion.last.node.runner._handlers[op]
+        deletion.leader.node.cluster.peer_ops[deletion.last.id] -= {op}
     cluster.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
 
 

@@ -401,6 +401,12 @@ class Client(Program):
                 operation.expected = (known[0],)
             elif kind == "set" and rng.random() < 0.2:
                 operation.ttl_ns = rng.choice((1, 3)) * SECOND
+        yield from self._call_atomic(history, operation)
+
+    def _call_atomic(self, history: AtomicHistory, operation: Operation) -> Script[None]:
+        """Carry out an operation on an atomic key. If it expects a value, that is the one last seen."""
+        rng = self._wishes
+        known = self._versions.get(history.key)
         history.begin(operation)
         self._expiring = operation if operation.ttl_ns else None
         call = Call(self.core, self, _union)
