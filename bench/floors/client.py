@@ -37,6 +37,9 @@ def _calls_of(client: Client) -> dict[str, Call]:
     value = os.urandom(VALUE_SIZE)
     carts = client.typed("cart/")
     counter = client.counter("views")
+    # A counter gets further lanes while it is added to, so the one that is read is another.
+    single_lane = client.counter("likes")
+    single_lane.add()
     sessions = Sessions(client)
     session = sessions.create(value, TTL_S)
     client.put("key", value, overwrite=True)
@@ -50,7 +53,7 @@ def _calls_of(client: Client) -> dict[str, Call]:
         "put": lambda _: client.put("key", value, overwrite=True, ttl=TTL_S),
         "typed put": lambda cups: carts.put("ada", {"tea": 2, "cups": cups, "name": "Ada"}, overwrite=True, ttl=TTL_S),
         "counter add": lambda _: counter.add(),
-        "counter value": lambda _: counter.value(),
+        "counter value": lambda _: single_lane.value(),
         "session load": lambda _: sessions.load(session.id),
         "session save": save,
     }
@@ -95,14 +98,20 @@ def _cost_us(call: Call, count: int) -> float:
     return (time.thread_time_ns() - begun_ns) / count / 1000
 
 
-def calls(size: Size, _: RecordCosts) -> Iterator[Count | Time]:
+def calls(size: Size, _store: RecordCosts) -> Iterator[Count | Time]:
     """Yield the Python calls and the CPU time of each call."""
     with Cluster(1) as cluster, cluster.client(timeout=60) as client:
         by_name = _calls_of(client)
+        for name, call in by_name.items():
+            # The first call may have to connect, or to check its key.
+            call(-1)
+            yield Count(f"client's {name}: Python calls", _python_calls(call, size.calls), PYTHON_CALLS_MAX[name])
+        costs_us: dict[str, list[float]] = {name: [] for name in by_name}
+        floors_us = []
         with _bare_get(cluster.addresses[0]) as bare:
-            for name, call in by_name.items():
-                # The first call may have to connect, or to check its key.
-                call(-1)
-                yield Count(f"client's {name}: Python calls", _python_calls(call, size.calls), PYTHON_CALLS_MAX[name])
-                rounds = [(_cost_us(call, size.calls), _cost_us(bare, size.calls)) for _ in range(size.rounds)]
-                yield Time(f"client's {name}", *map(median, zip(*rounds, strict=True)))
+            for _ in range(size.rounds):
+                for name, call in by_name.items():
+                    costs_us[name].append(_cost_us(call, size.calls))
+                    floors_us.append(_cost_us(bare, size.calls))
+    for name, rounds in costs_us.items():
+        yield Time(f"client's {name}", median(rounds), median(floors_us))
