@@ -175,6 +175,7 @@ class Op(IntEnum):
     LIST = 39, "partition after prefix", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PREPARE = 40, "key round ballot", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "FETCHED"
     ACCEPT = 41, "key round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
+    PROPOSE = 133, "key round base record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
     PUBLISH = 42, "channel message", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GOODBYE = 110, "", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SUBSCRIPTIONS = 111, "kind prefix names", Role.PEER, Level.ADMIN, Scope.ALL_KEYS

@@ -158,6 +158,7 @@ def python_names(path: Path) -> set[str]:
 CORE_FILES = sorted(
     [
         *(ROOT / "dynafast" / "core").rglob("*.py"),
+        ROOT / "dynafast/_ext/request/one_trip.py",
         *(ROOT / "dynafast" / "shell").glob("*.py"),  # the same in real and in virtual time
         *(ROOT / "dynafast" / f"{name}.py" for name in PURE),
         ROOT / "dynafast/storage/interface.py",
@@ -366,6 +367,8 @@ def test_native_modules_import_only_base_and_each_other_downwards(name: str) -> 
     path = ROOT / "_ext" / f"{name}.pyx"
     names = cython_names(path, *[header for header in [path.with_suffix(".pxd")] if header.exists()])
     allowed = base | store if name.removeprefix("data/") in REPLICA else base
+    if name.startswith("request/"):
+        allowed = allowed | {"dynafast._ext.request"}  # for the rules that are in Python
     assert {used for used in names.imports if used.startswith("dynafast")} <= allowed
     rooms = list(NATIVE_ROOMS)
     own = rooms.index(name.rpartition("/")[0])

@@ -19,7 +19,7 @@ class Read:
     """Read an atomic item. The result is ``(value, version)``, or ``(None, 0)``.
 
     Attributes:
-        for_update: a write of the item will follow, which then takes one round trip between the nodes instead of two.
+        for_update: a write of the item will follow, which then takes only one round trip between the nodes.
     """
 
     address: Address

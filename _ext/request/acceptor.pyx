@@ -4,6 +4,7 @@
 agreements, of pages that are loaded or expire, and of a node that has all seats. A vote counts only after an fsync.
 """
 
+from dynafast._ext.request import one_trip
 from dynafast.errors import RefusedError, RequestError, StoreError
 
 from cpython.bytes cimport PyBytes_GET_SIZE
@@ -16,6 +17,7 @@ from dynafast._ext.data.reaping cimport has_atomic_value
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.request.responder cimport Acknowledgement, show_record
 from dynafast._ext.request.table cimport Deferred, Operation, RequestTable, object_key_of, peer_deadline, position_in
+from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport Connection
 
 
@@ -46,18 +48,42 @@ cdef Record vote(Record held, uint64_t ballot, Record proposal):
     return held if ballot == accepted(held) and promised(held) == promise_of(ballot) else proposal
 
 
+cdef Record _vote_at_once(Record held, uint64_t ballot, Record proposal, object base):
+    """Do as `vote`, for a node that is to give its promise and to accept in one write."""
+    if may_promise(held, promise_of(ballot)) and one_trip.is_base_current(accepted(held), base):
+        return vote(held, ballot, proposal)
+    return None
+
+
+cdef int _check_leader(View view, Py_ssize_t partition, object leader) except -1:
+    """Raise RefusedError unless the node with the id *leader* and this one are a majority of the seats.
+
+    The leader's promise moves with its seat, and is lost if the next owner is removed. This node has then consented to
+    a claim, so it knows that the leader has no seat.
+    """
+    cdef tuple holders = view.holders[partition]
+    cdef int i, seats = 0
+    for i in range(len(holders)):
+        if (<Peer>holders[i]).id == leader:
+            seats = view.row(partition)[i]
+    if not one_trip.are_majority(view.mine(partition), seats, view.replicas):
+        raise RefusedError("this node and the leader are no majority of the seats", code="view-differs")
+    return 0
+
+
 cdef bint is_proposal(Record record) noexcept:
     """Whether a peer's record has a state, and the promise of that state's ballot. It will replace this node's."""
     return accepted(record) != 0 and is_decided(record)
 
 
 cdef bint cast_vote(
-    RequestTable table, Operation voter, Py_ssize_t partition, uint64_t ballot, uint64_t epoch, Record proposal
+    RequestTable table, Operation voter, Py_ssize_t partition, uint64_t ballot, uint64_t epoch, Record proposal,
+    object base,
 ) except -1:
     """Promise *ballot*, or accept *proposal* under it. *voter* goes on once the store has accepted that.
 
     *voter* has the object key, and is given the record before as `held`. Its response must await a sync. Return False
-    if the record must first be read from the disk.
+    if the record must first be read from the disk. *base* is that of a PROPOSE, and otherwise None.
 
     Raises:
         RefusedError: this node has promised more, or has no vote. StoreError: there is no record to vote with.
@@ -76,10 +102,10 @@ cdef bint cast_vote(
     held = table.peek(voter.object_key, &local)
     if held is None:
         return False
-    voted = vote(held, ballot, proposal)
+    voted = vote(held, ballot, proposal) if base is None else _vote_at_once(held, ballot, proposal, base)
     if voted is None:
         highest = max(promised(held), accepted(held))
-        raise RefusedError("a higher ballot was promised", {"ballot": highest}, code="outbid")
+        raise RefusedError("a higher ballot was promised or accepted", {"ballot": highest}, code="outbid")
     voter.held = held
     if table.me.full and is_garbage(held, table.clock):
         if proposal is None:
@@ -102,9 +128,10 @@ cdef bint _vote_from_reserve(RequestTable table, Operation voter, Record record,
 
 
 cdef int on_ballot(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot, bytes proposal
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot, bytes proposal,
+    object base,
 ) except -1:
-    """Respond to a PREPARE of *ballot*, or to an ACCEPT of *proposal*."""
+    """Respond to a PREPARE of *ballot*, or to an ACCEPT of *proposal*. With a *base*, that is a PROPOSE."""
     cdef uint64_t position = position_in(table, key)
     cdef Py_ssize_t partition = table.view.locate(position)
     cdef bytes object_key = object_key_of(position, key)
@@ -131,9 +158,12 @@ cdef int on_ballot(
         if not is_atomic(object_key) or ballot == 0 or ballot >> 63:
             raise ValueError("the key is not atomic, or there is no ballot")
         table.clock.observe(ballot)
-        if not cast_vote(table, response, partition, ballot, epoch, state):
+        if base is not None:
+            _check_leader(table.view, partition, conn.peer)
+        if not cast_vote(table, response, partition, ballot, epoch, state, base):
             deferred = DeferredChange.__new__(DeferredChange)
             deferred.epoch, deferred.ballot, deferred.proposal = epoch, ballot, proposal
+            deferred.base = base
             size = 0 if proposal is None else PyBytes_GET_SIZE(proposal)
             deferred.bind(table, conn, id, key, object_key)
             return deferred.await_record(size, peer_deadline(table))
@@ -149,11 +179,12 @@ cdef int on_ballot(
 
 
 cdef class DeferredChange(Deferred):
-    """A PREPARE or an ACCEPT: the voter's part of an agreement."""
+    """A PREPARE, an ACCEPT or a PROPOSE: the voter's part of an agreement."""
 
     cdef uint64_t epoch
     cdef uint64_t ballot
     cdef bytes proposal
+    cdef object base
 
     cdef int begin(self) except -1:
-        return on_ballot(self.table, self.conn, self.id, self.key, self.epoch, self.ballot, self.proposal)
+        return on_ballot(self.table, self.conn, self.id, self.key, self.epoch, self.ballot, self.proposal, self.base)

@@ -6,7 +6,7 @@ from dynafast._ext.data.atomic cimport ChangeOutcome, Register
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.outcomes cimport OutcomeLog
 from dynafast._ext.data.record cimport Record
-from dynafast._ext.request.ballot cimport ChangeRequest
+from dynafast._ext.request.ballot cimport Ballot, ChangeRequest
 from dynafast._ext.request.homes cimport Homes
 from dynafast._ext.request.table cimport RequestTable
 
@@ -17,9 +17,11 @@ cdef class Proposer:
     cdef dict agreements            # object key -> `Agreement`, for atomic keys
     cdef dict logs                  # object key -> `OutcomeLog`, for the busy ones
     cdef int64_t pruned_ns          # when idle logs were last dropped
+    cdef int64_t two_phases_until_ns    # until when no change takes one trip, since this node's disk was slow
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1
     cdef bint is_agreeing(self, bytes object_key) except -1
     cdef bint leads(self, bytes object_key, Record own) except -1
+    cdef bint allows_one_trip(self, Ballot ballot, Record own) except -1
     cdef bint follows(self, bytes object_key) except -1
     cdef int count_relayed(self, bytes object_key) except -1
     cdef int meet_rival(self, bytes key) except -1

@@ -9,8 +9,9 @@ another node leads or a GC epoch begins. Every attempt starts at `Agreement.adva
     Accept           the votes of a majority              the requests get responses   AgreementPause
     AgreementPause   a timer, or a nearby rival's ACCEPT  the next attempt
 
-If no majority can respond, every request gets an error. There are two shortcuts:
+If no majority can respond, every request gets an error. There are three shortcuts:
 
+- On three healthy seats, the first attempt at a change takes one trip: `OwnPromise`, and then `Propose`.
 - If this node's own vote is a majority, its record is the response to PREPARE, and accepting implies the promise. So it
   proposes at once, with one write and one sync.
 - Reads for update end after PREPARE if the responses show a state that a read in one trip may return.
@@ -66,6 +67,7 @@ cdef enum:
 include "agreement_parts.pxi"       # the promise and the queue, which outlast an attempt
 include "agreement_contention.pxi"  # competing leaders
 include "agreement_steps.pxi"       # the steps of an attempt
+include "agreement_one_trip.pxi"    # those of an attempt in one trip
 
 
 cdef Register readable(Record record, uint64_t now):
@@ -168,6 +170,13 @@ cdef class Proposer:
             return False
         return agreement.promise.allows_step(self.table) and agreement.promise.matches(own)
 
+    cdef bint allows_one_trip(self, Ballot ballot, Record own) except -1:
+        """Whether a change can take one trip, given the seats of a new *ballot* and this node's record *own*."""
+        cdef Agreement agreement = self.agreements.get(ballot.object_key)
+        if agreement is not None and not agreement.contention.is_calm(self.table.now_ns):
+            return False
+        return is_decided(own) and self.table.now_ns >= self.two_phases_until_ns and _suits_one_trip(ballot)
+
     cdef bint follows(self, bytes object_key) except -1:
         """Whether this node leaves a contended key to its home."""
         cdef Agreement agreement = self.agreements.get(object_key)
@@ -181,7 +190,7 @@ cdef class Proposer:
         return 0
 
     cdef int meet_rival(self, bytes key) except -1:
-        """Note another node's PREPARE or ACCEPT. If this node has now accepted that node's state, end its own pause.
+        """Note another node's ballot. If this node has now accepted that node's state, end its own pause.
 
         On a fast network, the rival could otherwise make hundreds of changes before a timer fires. On a slow network,
         the random pause must run its course, or the nearest leader would win every turn.
@@ -224,7 +233,7 @@ cdef class Agreement(NodeOperation):
     cdef Promise promise
     cdef Queue queue
     cdef Contention contention
-    cdef NodeOperation step         # its latest `Prepare`, `Accept` or `AgreementPause`; None: no request waits
+    cdef NodeOperation step         # its latest `LeaderBallot` or `AgreementPause`; None: no request waits
     cdef int64_t started_ns         # when this attempt began
     cdef list preparation           # the timeline of this attempt's PREPARE; None: it was short, or not needed
 
@@ -251,6 +260,8 @@ cdef class Agreement(NodeOperation):
             return self.rest()
         if self.promise.status == SHED:
             self.promise.recall(self.table, self.object_key)
+        elif self.promise.status == HELD and self.step is None and self.contention.is_calm(self.table.now_ns):
+            self.promise.drop_if_superseded(self.table, self.object_key)
         if self.promise.status == HELD and self.promise.allows_step(self.table):
             ballot = Accept.__new__(Accept)
             if not self.open(ballot):
@@ -286,7 +297,7 @@ cdef class Agreement(NodeOperation):
         return self.ask_for_promise(ballot, own)
 
     cdef int ask_for_promise(self, Prepare ballot, Record own) except -1:
-        """Choose a ballot above all that this node has heard of, and send PREPARE."""
+        """Choose a ballot above all that this node has heard of, and send PREPARE unless a shortcut applies."""
         cdef bint alone
         ballot.previous, ballot.epoch = self.promise.ballot, self.table.replica.epoch
         try:
@@ -299,12 +310,40 @@ cdef class Agreement(NodeOperation):
         if injected("alone-by-need"): alone = ballot.need == 1
         if alone and own is not None:
             return self.propose_over(own, implies_promise=True)
+        if own is not None and not self.queue.has_only_reads() and self.proposer.allows_one_trip(ballot, own):
+            return self.promise_first(own, ballot.read_ns)
         if not self.reads_garbage(own):
             ballot.skip_full_disks()
         if not ballot.majority(pending=True, same=False, digest=0):     # its promises would only hinder reads
             return self.abandon("unavailable", no_majority(ballot.holders))
         ballot.early = len(self.queue.waiting)
-        return ballot.ask_all()
+        return ballot.begin()
+
+    cdef int promise_first(self, Record own, int64_t read_ns) except -1:
+        """Begin an attempt in one trip with this node's own promise."""
+        cdef RequestTable table = self.table
+        cdef OwnPromise ballot = OwnPromise.__new__(OwnPromise)
+        if not self.open(ballot):
+            return 0
+        ballot.number = self.promise.ballot
+        ballot.epoch = self.promise.epoch
+        ballot.read_ns = read_ns
+        # The latency of the other seats includes their syncs. A timer can fire one bucket early.
+        table.pending.remind(ballot, table.now_ns + LATE_FACTOR * self.round_trip_ns() + 2 * BUCKET_NS)
+        ballot.begin()
+        if injected("propose-before-sync"): ballot.heard(ballot.place(table.me), table.view.mine(self.partition), own)
+        return 0
+
+    cdef int propose_at_once(self, Record own) except -1:
+        """Continue with this node's synced promise, which it has given on the record *own*."""
+        cdef Propose ballot = Propose.__new__(Propose)
+        cdef Register register = self.begin_proposal(ballot, own)
+        if register is None:
+            return 0
+        if not _suits_one_trip(ballot):     # a seat has failed or moved during the sync
+            return self.back_off(ballot)
+        ballot.base = accepted(own)
+        return self.propose(ballot, register)
 
     cdef int prepared(self, Record newest, Register shown) except -1:
         """Continue with the promise of a majority. If only reads for update wait, *shown* may be their result."""
@@ -321,17 +360,23 @@ cdef class Agreement(NodeOperation):
     cdef int propose_over(self, Record newest, bint implies_promise) except -1:
         """Propose the first state under a new promise. *newest* is the newest record of a majority, or None."""
         cdef Accept ballot = Accept.__new__(Accept)
+        cdef Register register = self.begin_proposal(ballot, newest)
+        ballot.implies_promise = implies_promise
+        return 0 if register is None else self.propose(ballot, register)
+
+    cdef Register begin_proposal(self, LeaderBallot ballot, Record newest):
+        """Make *ballot* the step after the promise. Return the state in *newest*; None if all requests are refused."""
         cdef Register register
         if self.table.now_ns - self.started_ns >= NOTABLE_NS:
             self.preparation = self.step.timeline(False)
         try:
             register = Register() if newest is None else register_of(newest)
         except StoreError as error:
-            return self.abandon("corrupt", str(error))
-        ballot.implies_promise = implies_promise
-        return self.propose(ballot, register) if self.open(ballot) else 0
+            self.abandon("corrupt", str(error))
+            return None
+        return register if self.open(ballot) else None
 
-    cdef int propose(self, Accept ballot, Register register) except -1:
+    cdef int propose(self, LeaderBallot ballot, Register register) except -1:
         """Apply the changes that wait to *register*, and ask the seats to accept the result."""
         cdef RequestTable table = self.table
         cdef OutcomeLog log = self.proposer.logs.get(self.object_key)
@@ -359,7 +404,7 @@ cdef class Agreement(NodeOperation):
         self.promise.hold(register, self.promise.ballot)
         ballot.number, ballot.epoch = self.promise.ballot, epoch
         ballot.proposal = with_register(register, ballot.number, now)
-        return ballot.ask_all()
+        return ballot.begin()
 
     cdef int chosen(self) except -1:
         """Respond to the requests whose state a majority has accepted."""
@@ -419,7 +464,7 @@ cdef class Agreement(NodeOperation):
         """Start again after a pause that grows, since another node leads too or a GC epoch has begun."""
         cdef int64_t pause_ns = self.contention.back_off(self.table, failed.told_epoch)
         if failed.told_ballot:
-            self.contention.hear(failed.told_ballot)
+            self.contention.lose_to(failed.told_ballot, self.table.now_ns)
             self.note_rival()
         self.promise.drop()
         return self.advance() if pause_ns < BUCKET_NS else self.pause(pause_ns)

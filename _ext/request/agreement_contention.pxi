@@ -39,6 +39,7 @@ cdef class Contention:
     cdef uint64_t highest           # of the ballots that this node has heard of
     cdef int tries                  # failed attempts in a row
     cdef int64_t shared_until_ns    # until when another leader may have changes in flight
+    cdef int64_t outbid_until_ns    # until when the key counts as contended, since this node was outbid
     cdef int64_t follows_until_ns   # until when requests go to the key's home
     cdef Py_ssize_t relayed         # changes that the home has made for this node in that period
     cdef int64_t yielding_ns        # since when this node waits for the ACCEPT of a rival; 0: it does not
@@ -46,6 +47,14 @@ cdef class Contention:
 
     cdef void hear(self, uint64_t ballot) noexcept:
         self.highest = max(self.highest, ballot)
+
+    cdef void lose_to(self, uint64_t ballot, int64_t now_ns) noexcept:
+        self.hear(ballot)
+        self.outbid_until_ns = now_ns + FOLLOW_MS * <int64_t>1_000_000
+
+    cdef bint is_calm(self, int64_t now_ns) noexcept:
+        """Whether the last attempt has not failed, and no other leader has outbid this node lately."""
+        return self.tries == 0 and now_ns >= self.outbid_until_ns
 
     cdef void follow(self, int64_t now_ns) noexcept:
         self.follows_until_ns, self.relayed = now_ns + FOLLOW_MS * <int64_t>1_000_000, 0

@@ -44,6 +44,18 @@ cdef class Promise:
                 self.hold(register_of(own), self.state_ballot)
         return 0
 
+    cdef int drop_if_superseded(self, RequestTable table, bytes object_key) except -1:
+        """Forget the promise if this node's record shows that another leader has made a change since, and is done."""
+        cdef Local local
+        cdef Record own
+        try:
+            own = table.peek_staged(object_key, &local, borrow=True)
+        except StoreError:
+            return 0
+        if own is not None and accepted(own) > self.ballot and is_decided(own):
+            self.drop()
+        return 0
+
     cdef bint allows_step(self, RequestTable table) noexcept:
         """Whether it allows another proposal: no GC has begun since, and its ballots are not used up."""
         return self.epoch == table.replica.epoch and (self.ballot + 1) % STEPS != 0

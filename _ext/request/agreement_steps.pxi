@@ -14,11 +14,20 @@ from dynafast._ext.wire.connection cimport ACCEPT, PREPARE
 
 
 cdef class LeaderBallot(Ballot):
-    """One PREPARE or ACCEPT, with its votes."""
+    """One PREPARE, ACCEPT or PROPOSE, with its votes."""
 
     cdef Agreement agreement
     cdef uint64_t number            # the ballot
     cdef Record proposal            # the record that the seats are to accept; None: they are asked for a promise
+    cdef list first_tries           # the changes in that proposal that were in no earlier one
+
+    cdef int retract(self) except -1:
+        """Note that no seat has stored the proposal, or ever will. So it has applied no change."""
+        cdef Change change
+        if injected("unsent-change-is-tried"): return 0
+        for change in self.first_tries:
+            change.retract_copy()
+        return 0
 
     cdef bint could_win(self, uint32_t voters) noexcept:
         """Whether the reachable nodes among *voters*, which has a bit for each slot, are a majority."""
@@ -48,11 +57,14 @@ cdef class LeaderBallot(Ballot):
                 others &= ~(<uint32_t>1 << i)
         return not self.could_win(others)
 
+    cdef int begin(self) except -1:
+        return self.ask_all()
+
     cdef int ask_all(self) except -1:
         """Vote. The other seats are asked once the store has accepted that vote."""
         cdef RequestTable table = self.table
         try:
-            if cast_vote(table, self.own_vote(), self.partition, self.number, self.epoch, self.proposal):
+            if cast_vote(table, self.own_vote(), self.partition, self.number, self.epoch, self.proposal, None):
                 return table.commits.bound_staged()
             if self.needs_own_vote():       # the record has left the cache
                 table.backlog.check_deferred(0)
@@ -70,22 +82,31 @@ cdef class LeaderBallot(Ballot):
         return self.fail(self.place(self.table.me))
 
     cdef int ask_others(self) except -1:
-        cdef RequestTable table = self.table
-        cdef Buffer out = table.scratch
-        cdef Peer peer
-        cdef int i
+        cdef Buffer out
         if self.count == 1:
             return 0
-        out.size = 0
-        put_head(out, ARRAY, 5)
-        put_uint(out, PREPARE if self.proposal is None else ACCEPT)
-        put_uint(out, self.rid)
-        put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
-        put_uint(out, self.epoch)
+        out = self.begin_message(PREPARE if self.proposal is None else ACCEPT, fields=3)
         if self.proposal is None:
             put_uint(out, self.number)
         else:
             put_record(out, self.proposal)
+        return self.send_to_others(out)
+
+    cdef Buffer begin_message(self, int op, int fields):
+        """Return a buffer with a request up to the first two of its *fields*: the key and the GC epoch."""
+        cdef Buffer out = self.table.scratch
+        out.size = 0
+        put_head(out, ARRAY, 2 + fields)
+        put_uint(out, op)
+        put_uint(out, self.rid)
+        put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
+        put_uint(out, self.epoch)
+        return out
+
+    cdef int send_to_others(self, Buffer out) except -1:
+        cdef RequestTable table = self.table
+        cdef Peer peer
+        cdef int i
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
             if self.slots[i].state == ASKED and not peer.me:
@@ -175,16 +196,7 @@ cdef class Prepare(LeaderBallot):
 cdef class Accept(LeaderBallot):
     """Asks the seats to accept a state."""
 
-    cdef list first_tries           # the changes in it that were in no earlier proposal
     cdef bint implies_promise       # PREPARE was skipped, since this node's vote is a majority
-
-    cdef int retract(self) except -1:
-        """Note that the proposal was neither stored nor sent, so it has applied no change."""
-        cdef Change change
-        if injected("unsent-change-is-tried"): return 0
-        for change in self.first_tries:
-            change.retract_copy()
-        return 0
 
     cdef int arrived(self, object error) except -1:
         self.read_ns = self.table.now_ns

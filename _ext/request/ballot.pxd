@@ -29,6 +29,7 @@ cdef class Ballot(Quorum):
     cdef bint is_open(self) noexcept
     cdef int ask_others(self) except -1
     cdef OwnVote own_vote(self)
+    cdef OwnVote prepare_vote(self, OwnVote vote)
     cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept
     cdef int heard(self, int place, SeatMask seats, Record record) except -1
 

@@ -121,7 +121,9 @@ cdef class Ballot(Quorum):
 
     cdef OwnVote own_vote(self):
         """Return the vote of this node. It has yet to be given its record, and must wait for a sync."""
-        cdef OwnVote vote = OwnVote.__new__(OwnVote)
+        return self.prepare_vote(OwnVote.__new__(OwnVote))
+
+    cdef OwnVote prepare_vote(self, OwnVote vote):
         vote.table = self.table
         vote.ballot = self
         vote.seats = self.table.view.mine(self.partition)

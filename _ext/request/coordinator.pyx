@@ -234,11 +234,17 @@ cdef class Coordinator(RequestTable):
         return on_store(self, conn, id, locate_key(self, b"", key, size), target, flags, epoch, record, replaced)
 
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1:
-        on_ballot(self, conn, id, key, epoch, ballot, None)
+        on_ballot(self, conn, id, key, epoch, ballot, None, base=None)
         return self.proposer.meet_rival(key)
 
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1:
-        on_ballot(self, conn, id, key, epoch, 0, proposal)
+        on_ballot(self, conn, id, key, epoch, 0, proposal, base=None)
+        return self.proposer.meet_rival(key)
+
+    cdef int propose(
+        self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t base, bytes proposal
+    ) except -1:
+        on_ballot(self, conn, id, key, epoch, 0, proposal, base)
         return self.proposer.meet_rival(key)
 
     cdef int read_range(self, Connection conn, uint64_t id, int op, object key, object options) except -1:

@@ -141,7 +141,7 @@ cdef class AtomicRead(Ballot):
 
     A change that seems to have no effect begins as such a read. It joins if it has one on the state of the majority.
 
-    A read for update joins an agreement at once, unless the change that follows needs no new promise.
+    A read for update joins an agreement at once, unless the change that follows takes one trip anyway.
     """
 
     cdef Proposer proposer
@@ -176,17 +176,25 @@ cdef class AtomicRead(Ballot):
             later = later_change(table, request.client, request.client_id, self.object_key, request.change)
             later.await_memory(size, request.deadline_ns)
             return 0
-        if self.request.change.for_update and self.count > 1 and not self.proposer.leads(self.object_key, self.own):
+        if self.request.change.for_update and self.needs_promise():
             return self.join()
         self.ask_others()
         me = self.place(table.me)
         self.records[me] = self.own
         if injected("no-effect-at-own-record") and request.change.name: return self.settled(self.own)
         if shows_after_sync(table, self.object_key):
+            if not table.commits.waiting:   # that sync has yet to begin, so the other seats may be faster
+                self.ask_the_rest()
             vote = self.own_vote()
             vote.held = self.own
             return table.commits.await_sync(vote)
         return self.heard(me, table.view.mine(self.partition), self.own)
+
+    cdef bint needs_promise(self) except -1:
+        """Whether the next change of the key would take two trips."""
+        if self.count == 1 or self.proposer.allows_one_trip(self, self.own):
+            return False
+        return not self.proposer.leads(self.object_key, self.own)
 
     cdef int arrived(self, object error) except -1:
         self.finish()
@@ -302,7 +310,6 @@ cdef class ChangeRelay(Forward):
 
     cdef int encode(self, Buffer out, int64_t left_ms) except -1:
         cdef bint for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
-        if injected("for-update-to-earlier-release"): for_update = self.change.for_update
         put_head(out, ARRAY, 4 if for_update else 7)
         put_uint(out, GET_FOR_UPDATE if for_update else CHANGE)
         put_uint(out, self.rid)

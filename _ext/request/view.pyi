@@ -12,6 +12,7 @@ class Peer:
     full: bool
     slow: bool
     knows_replace: bool
+    knows_propose: bool
     heard_ns: int
     owed_ns: int
     silent_ns: int

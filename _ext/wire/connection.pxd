@@ -37,6 +37,7 @@ cdef enum Op:                       # the rows of `dynafast.protocol.Op` that co
     REPLACE = 53
     GET_FOR_UPDATE = 62
     SLOPPY_RANGE = 67
+    PROPOSE = 133
 
 
 cdef enum Role:
@@ -189,6 +190,9 @@ cdef class Handler(MemoryBudget):
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1
+    cdef int propose(
+        self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t base, bytes proposal
+    ) except -1
     # `read_range` gets the decoded fields of a RANGE or a SLOPPY_RANGE, and checks them itself.
     cdef int read_range(self, Connection conn, uint64_t id, int op, object key, object options) except -1
     cdef int read_slice(

@@ -463,7 +463,7 @@ cdef bint _dispatch(Connection conn, Cursor *body, uint64_t *id, Problem *why) e
         return _parse_replace(conn, &c, id[0], why)
     if op in (CHANGE, GET_FOR_UPDATE):
         return _parse_change(conn, &c, <int>op, id[0], why)
-    if op in (PREPARE, ACCEPT):
+    if op in (PREPARE, ACCEPT, PROPOSE):
         return _parse_ballot(conn, &c, <int>op, id[0], why)
     if op in (RANGE, SLOPPY_RANGE):
         return _parse_range(conn, body, <int>op, id[0])

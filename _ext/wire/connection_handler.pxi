@@ -49,6 +49,11 @@ cdef class Handler(MemoryBudget):
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1:
         raise NotImplementedError
 
+    cdef int propose(
+        self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t base, bytes proposal
+    ) except -1:
+        raise NotImplementedError
+
     cdef int read_range(self, Connection conn, uint64_t id, int op, object key, object options) except -1:
         raise NotImplementedError
 

@@ -149,13 +149,15 @@ cdef bint _parse_ballot(Connection conn, Cursor *c, int op, uint64_t id, Problem
     cdef uint64_t epoch, ballot = 0
     if not _read_key(c, &key, &size, why):
         return False
-    if not read_uint(c, &epoch) or (op == PREPARE and (not read_uint(c, &ballot) or c.at != c.end)):
+    if not read_uint(c, &epoch) or (op != ACCEPT and not read_uint(c, &ballot)) or (op == PREPARE and c.at != c.end):
         return _malformed(op, why)
     if _admit(conn, id):
         if op == PREPARE:
             conn.handler.prepare(conn, id, _copy(key, size), epoch, ballot)
-        else:
+        elif op == ACCEPT:
             conn.handler.accept(conn, id, _copy(key, size), epoch, _copy(c.at, c.end - c.at))
+        else:
+            conn.handler.propose(conn, id, _copy(key, size), epoch, ballot, _copy(c.at, c.end - c.at))
     return True
 
 

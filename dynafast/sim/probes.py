@@ -24,6 +24,10 @@ PROBES = {
     "expiry-needs-verified-clock": "A leader with an unverified clock refuses to expire a value.",
     "promise-outdated-by-gc": "A GC epoch begins between PREPARE and ACCEPT.",
     "leader-follows-epoch": "A leader adopts the GC epoch that other nodes have.",
+    # Atomic changes in one trip
+    "change-takes-one-trip": "A leader sends PROPOSE.",
+    "one-trip-is-refused": "Both other seats refuse a PROPOSE, so its changes were not applied.",
+    "own-promise-is-late": "A leader's disk is slow to sync its promise, so it turns to two phases.",
     # Busy atomic keys
     "key-is-busy": "A leader begins to log the outcomes of a key.",
     "batch-is-limited": "A proposal leaves changes waiting, so that the list drops no recent outcome.",

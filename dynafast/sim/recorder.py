@@ -29,7 +29,7 @@ KINDS = {
     Op.GET: "ask", Op.PUT: "ask", Op.CHANGE: "ask", Op.GET_FOR_UPDATE: "ask",
     Op.STORE: "write", Op.REPLACE: "write", Op.MERGE: "write",
     Op.FETCH: "read", Op.KEYS: "read", Op.READ: "read",
-    Op.PREPARE: "vote", Op.ACCEPT: "vote",
+    Op.PREPARE: "vote", Op.ACCEPT: "vote", Op.PROPOSE: "vote",
 }  # fmt: skip
 ANSWERS = frozenset({Op.OK, Op.FOUND, Op.WRITTEN, Op.FETCHED, Op.STORED, Op.ERROR})
 _SHOWN = re.compile(

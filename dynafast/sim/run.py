@@ -29,6 +29,7 @@ from dynafast.sim.checks.epochs import EpochWatch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.margin import MarginWatch
 from dynafast.sim.checks.promises import PromiseWatch
+from dynafast.sim.checks.proposals import ProposalWatch
 from dynafast.sim.checks.regions import RegionWatch
 from dynafast.sim.checks.tolerance import ToleranceWatch
 from dynafast.sim.coverage import rules, watching
@@ -113,7 +114,7 @@ class Simulation(SimulatedCluster):
         """Check each write of a disk and each response of a node, and aim faults at them. Call this before `set_up`."""
         margin = MarginWatch(self)
         self.audit = margin.changed
-        self.traffic = Traffic([margin, PromiseWatch(), EpochWatch(), Aim(self, self.reached)])
+        self.traffic = Traffic([margin, PromiseWatch(), ProposalWatch(self), EpochWatch(), Aim(self, self.reached)])
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""

@@ -219,3 +219,73 @@ def test_a_delete_of_a_cold_key_writes_only_if_there_is_a_value() -> None:
     assert ask(pipe, "DEL missing") == 0
     assert written(cluster) == before
     assert [ask(pipe, "DEL key"), ask(pipe, "GET key")] == [1, None]
+
+
+# ---- changes in one trip
+
+
+def timed(cluster: Cluster, pipe: RedisPipe, command: str) -> tuple[object, int]:
+    """Return the reply to a command, and the milliseconds that it has taken."""
+    begun_ns = cluster.now_ns
+    reply = ask(pipe, command)
+    return reply, (cluster.now_ns - begun_ns) // MS
+
+
+def distant_cluster() -> tuple[Cluster, list[RedisPipe]]:
+    """Return three nodes with round trips of 100 ms, whose key ``n`` is 3, and a connection to each."""
+    cluster = Cluster(3)
+    for one, other in permutations(cluster.members, 2):
+        cluster.delays[one.name, other.name] = 50 * MS
+    pipes = [RedisPipe(member, all_atomic=True) for member in cluster.members]
+    for pipe in pipes:
+        ask(pipe, "INCR n")
+        run_ms(cluster, 1_000)
+    return cluster, pipes
+
+
+def test_a_change_takes_one_trip_whichever_node_has_led_before() -> None:
+    cluster, pipes = distant_cluster()
+    for number, pipe in enumerate(pipes * 2, 4):
+        before = sum(written(cluster))
+        reply, took_ms = timed(cluster, pipe, "INCR n")
+        assert (reply, took_ms < 150) == (number, True)
+        run_ms(cluster, 1_000)
+        assert sum(written(cluster)) - before == 4
+
+
+def test_an_idle_leader_syncs_only_its_promise() -> None:
+    cluster, (pipe, *_) = distant_cluster()
+    assert ask(pipe, "INCR n") == 4
+    leader = cluster.members[0].node
+    assert not leader.sync_wanted
+    assert leader.cluster.replica.unsynced
+    assert ask(pipe, "GET n") == b"4"
+
+
+def test_a_read_for_update_writes_nothing_if_the_change_can_take_one_trip() -> None:
+    cluster, _ = distant_cluster()
+    before = written(cluster)
+    assert cluster.client(0).ask(Op.GET_FOR_UPDATE, b"n", {})[2][0] == b"3"
+    assert written(cluster) == before
+
+
+def test_a_change_has_two_phases_beside_an_earlier_release() -> None:
+    cluster, (pipe, *_) = distant_cluster()
+    cluster.members[0].node.cluster.peers[cluster.members[1].node.cluster.own.id].knows_propose = False
+    reply, took_ms = timed(cluster, pipe, "INCR n")
+    assert (reply, took_ms >= 200) == (4, True)
+
+
+@pytest.mark.parametrize("stalls", ["a seat", "its own disk"])
+def test_a_change_does_not_wait_for_what_a_majority_can_do_without(stalls: str) -> None:
+    cluster = Cluster(3)
+    pipe = RedisPipe(cluster.members[0], all_atomic=True)
+    ask(pipe, "INCR first")
+    if stalls == "a seat":
+        pause(cluster, cluster.members[1])
+    else:
+        cluster.members[0].syncing = False
+    replies, took_ms = zip(*(timed(cluster, pipe, f"INCR key-{number}") for number in range(5)), strict=True)
+    assert replies == (1,) * 5
+    assert took_ms[0] <= 70
+    assert max(took_ms[1:]) <= 20

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 PREFIX, INSIDE, OUTSIDE = b"shop:", b"shop:1", b"ledger:1"
 REFUSALS = ("unauthenticated", "unknown-op", "forbidden")
 COMPILED = {Op.GET, Op.PUT, Op.CHANGE, Op.FETCH, Op.STORE, Op.REPLACE, Op.PREPARE, Op.ACCEPT, Op.GET_FOR_UPDATE}
-COMPILED |= {Op.RANGE, Op.SLOPPY_RANGE, Op.SLICE}
+COMPILED |= {Op.RANGE, Op.SLOPPY_RANGE, Op.SLICE, Op.PROPOSE}
 # For each operation with `Scope.HANDLER`: fields that ask for OUTSIDE.
 ASKS_FOR_OUTSIDE = {
     Op.SCAN: [{"prefix": OUTSIDE}],

@@ -69,7 +69,7 @@ def _in_present(item):
 
 
 def _request(samples, id: int, rng: Random) -> bytes:
-    op = rng.choice(rng.choice([OPS, [Op.GET, Op.PUT, Op.CHANGE, Op.STORE, Op.PREPARE, Op.ACCEPT]]))
+    op = rng.choice(rng.choice([OPS, [Op.GET, Op.PUT, Op.CHANGE, Op.STORE, Op.PREPARE, Op.ACCEPT, Op.PROPOSE]]))
     guessed = [rng.choice([None, 0, 1, b"", b"key", [], {}]) for _ in op.fields]
     fields = dict(zip(op.fields, _in_present(rng.choice(samples[op] or [guessed])), strict=True))
     if "round" in fields:

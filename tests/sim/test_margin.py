@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from dynafast._ext.codec import loads
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.barrier import Barriers
@@ -12,9 +13,10 @@ from dynafast.core.membership.leave import Leave
 from dynafast.core.transfer import receiver
 from dynafast.core.transfer.scheduler import Step
 from dynafast.core.transfer.sender import TransferSender
-from dynafast.protocol import Op, Status
+from dynafast.protocol import ATOMIC_PREFIX, Op, Status
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, applied, around, during, instead, nothing
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.registry import injected, scenarios
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 from dynafast.storage.interface import Batch
@@ -35,6 +37,24 @@ def write(nodes=3):
 def change(nodes=3):
     stage = watched(nodes=nodes)
     stage.change(stage.holders(KEY)[0], KEY, "set", b"value")
+
+
+def propose_without_a_seat():
+    stage = watched(nodes=4)
+    key = ATOMIC_PREFIX + KEY
+    (leader, seat, _), (stranger,) = stage.holders(key), stage.others(key)
+    stage.part([seat], [leader])
+    stage.change(leader, KEY, "set", b"value")
+    record = loads(leader.node.cluster.replica.read(stored_as(key)).encode())
+    peer = stranger.node.cluster.peers[seat.id]
+    stranger.node.coordinator.call(peer, Op.PROPOSE, [key, 0, 0, record], timeout_ms=1000, done=lambda *_: None)
+    stage.wait(0.1)
+
+
+def change_without_responses():
+    stage = watched(nodes=3)
+    stage.part(stage.hosts[:1], one_way=True)
+    stage.change(stage.hosts[0], KEY, "set", b"value")
 
 
 def expire():
@@ -120,7 +140,10 @@ def stay_in_the_epoch(_enter, cluster, epoch, view):
         (write, "ack-before-flush", "promise-is-synced: .* responds to STORE"),
         (partial(write, nodes=1), "ack-before-flush", "quorums-overlap: .* confirms a write"),
         (partial(change, nodes=1), "change-alone-unsynced", "quorums-overlap: .* confirms version"),
-        (change, "vote-before-flush", "promise-is-synced: .* responds to PREPARE"),
+        (change, "vote-before-flush", "promise-is-synced: .* responds to PROPOSE"),
+        (change, "propose-before-sync", "promise-is-synced: .* proposes a change"),
+        (propose_without_a_seat, "propose-without-seat", "quorums-overlap: .* a leader without a seat"),
+        (change_without_responses, "retract-unrefused-proposal", "refused-is-nothing: .* responds unavailable"),
         (scenario("hints-wait-for-their-replicas"), "drop-hint", "copies-kept"),
         (scenario("hint-delivered-long-after-a-deletion"), "reap-targets-only", "collected-safely: .* an older value"),
         (expire, "expire-as-if-alone", "quorums-overlap: .* only 1 seats have promised"),

@@ -128,7 +128,7 @@ def test_round_trips_of_a_gateway_beside_a_replica(regions: Regions) -> None:
         for request in requests:
             regions.forget_promises()
             counts.append(regions.trips(*request))
-        assert counts == [2, 1, 2, 2, 2, 4, 4, 2, 4, 5]
+        assert counts == [2, 1, 2, 2, 2, 4, 3, 2, 4, 5]
 
 
 def test_a_gateway_without_a_zone_adds_a_trip_to_each_step_at_a_remote_replica() -> None:

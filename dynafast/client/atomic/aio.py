@@ -50,8 +50,8 @@ class AsyncAtomic:
     ) -> AtomicValue:
         """Read a key.
 
-        Pass *for_update* if a write of the key will follow, which then takes one round trip between the nodes instead
-        of two. It locks nothing, and needs the right to write.
+        Pass *for_update* if a write of the key will follow, which then takes one round trip between the nodes even
+        where it would otherwise take two. It locks nothing, and needs the right to write.
         """
         return await self._run(lambda call: read(call, key, timeout, for_update=for_update))
 

@@ -128,6 +128,7 @@ class Links:
         cluster.peer_ops[peer.id] = frozenset(filter(is_uint, ops)) if isinstance(ops, list) else UNLISTED_OPS
         cluster.hear_rules(peer.id, are_earlier="opens_regions" not in fields)
         peer.knows_replace = cluster.knows(peer, Op.REPLACE)
+        peer.knows_propose = cluster.knows(peer, Op.PROPOSE)
         peer.link = connection
         runner.progress.watch(connection)
         peer.heard_ns = runner.now_ns

@@ -34,6 +34,7 @@ from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer import stream
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.sender import TransferSender
+from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, around, during, expecting, instead, nothing
 from dynafast.storage.interface import Batch, Family
 
@@ -301,7 +302,13 @@ BUGS = {
     "for-update-of-a-minority": Bug("read-for-update-of-a-half-done-change", ("linearizable", "story: the other two")),
     "for-update-below-promise": Bug("read-for-update-below-a-promise", ("linearizable", "story: the other two")),
     "for-update-joins-late": Bug("read-for-update-after-a-prepare", ("linearizable", "story: the read shows")),
-    "for-update-to-earlier-release": Bug("read-for-update-beside-an-earlier-release", ("story: an earlier release",)),
+    "for-update-to-earlier-release": Bug(
+        "read-for-update-beside-an-earlier-release",
+        ("story: an earlier release",),
+        around(
+            ClusterState, "knows", lambda knows, cluster, peer, op: op == Op.GET_FOR_UPDATE or knows(cluster, peer, op)
+        ),
+    ),
     "range-past-shortest": Bug("range-at-a-stale-replica", (*LOST, *BACK, "story")),
     "range-repeats-cursor": Bug(
         "range-at-a-stale-replica", ("range-in-order", "story"), instead(range_options, "successor", lambda name: name)

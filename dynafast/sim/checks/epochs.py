@@ -15,7 +15,7 @@ from dynafast.sim.machines.traffic import Served
 # The requests that carry records or ask for votes, each with the place of the sender's epoch among its fields.
 EPOCH_AT = {
     **dict.fromkeys((Op.STORE, Op.REPLACE), 3),
-    **dict.fromkeys((Op.MERGE, Op.OFFER, Op.PREPARE, Op.ACCEPT, Op.GC_PROMISE, Op.GC_ACCEPT), 1),
+    **dict.fromkeys((Op.MERGE, Op.OFFER, Op.PREPARE, Op.ACCEPT, Op.PROPOSE, Op.GC_PROMISE, Op.GC_ACCEPT), 1),
     Op.HINT: 0,
 }
 _STEPS = frozenset({Op.GC_VERIFY, Op.GC_FENCE, Op.GC_BARRIER, Op.GC_REAP})

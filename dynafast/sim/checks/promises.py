@@ -8,12 +8,14 @@ from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.codec import dumps
+from dynafast._ext.data.atomic import PROMISED
 from dynafast._ext.data.feed import LOG_PREFIX
 from dynafast._ext.data.record import Record
 from dynafast.core.repair.offers import Verdict
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import dots_of, lacks, states
+from dynafast.sim.checks.losses import context_of
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.traffic import Served
 from dynafast.storage.interface import Family
@@ -29,7 +31,7 @@ def _always(_fields: list[Any], _response: list[Any]) -> bool:
 
 # The responses that follow an fsync, according to docs/internals/peer-protocol.md.
 PROMISES: dict[Op, Condition] = {
-    **dict.fromkeys((Op.PREPARE, Op.ACCEPT, Op.GC_PROMISE, Op.GC_ACCEPT), _always),  # votes
+    **dict.fromkeys((Op.PREPARE, Op.ACCEPT, Op.PROPOSE, Op.GC_PROMISE, Op.GC_ACCEPT), _always),  # votes
     **dict.fromkeys((Op.GIVE, Op.CLAIM, Op.UNCLAIM, Op.PERMIT), _always),  # seats and departures
     **dict.fromkeys((Op.ROUND, Op.REAP, Op.GC_VERIFY, Op.GC_FENCE, Op.GC_BARRIER, Op.GC_REAP), _always),  # GC
     **dict.fromkeys((Op.ROOTS, Op.TREE, Op.KEYS, Op.PIECES, Op.STREAM, Op.MERGE, Op.HINT), _always),  # copies
@@ -46,7 +48,9 @@ class PromiseWatch:
     """Compares the responses of nodes with what their disks have synced."""
 
     def requested(self, request: Served) -> None:
-        """See `TrafficListener`."""
+        """See `TrafficListener`. Raises ViolationError."""
+        if request.op is Op.PROPOSE:
+            _check_own_promise(request)
 
     def responded(self, request: Served, response: list[Any]) -> None:
         """See `TrafficListener`. Raises ViolationError."""
@@ -79,6 +83,16 @@ def _check_vote(request: Served, seats: int, shown: object) -> None:
     for record in states(host, key, synced=False) or ():
         if record.digest() == digest and lacks(host, key, dots_of(key, record)):
             raise ViolationError("promise-is-synced", f"{host.name} shows a state of {key[8:]!r} that is not synced")
+
+
+def _check_own_promise(request: Served) -> None:
+    """Check that a power cut cannot take from its leader the promise on which a PROPOSE relies."""
+    key, _, _, record = request.fields
+    leader = request.end.far.owner.host
+    promise = [(PROMISED, context_of(Record.decode(dumps(record)))[PROMISED])]
+    if lacks(leader, stored_as(key), promise) and not lacks(leader, stored_as(key), promise, synced=False):
+        detail = f"{leader.name} proposes a change of {key!r} before its promise is synced"
+        raise ViolationError("promise-is-synced", detail)
 
 
 def _check_position(request: Served, position: bytes) -> None:

@@ -230,6 +230,51 @@ def delete_at_a_stale_replica(cluster: ScenarioCluster) -> None:
     cluster.expect(_get(cluster, one) is None, "the value is gone")
 
 
+def change_at_a_stale_replica(cluster: ScenarioCluster) -> None:
+    """A replica has missed a value, and proposes a change in one trip. Nobody may accept that, not even itself."""
+    one, two, stale = cluster.holders(KEY)
+    ballot = _ballot(cluster, 0)
+    for host in (one, two):
+        _accept(cluster, host, ballot, b"5")
+    cluster.expect(_count(cluster, stale, NAME) == 6, "the change builds on the value of the majority")
+
+
+def proposal_before_its_promise(cluster: ScenarioCluster) -> None:
+    """A leader has not synced its promise, so a power cut would undo it. No other seat may rely on it yet."""
+    leader, *others = cluster.holders(KEY)
+    leader.slow = SLOW
+    responses = cluster.send(leader, Op.CHANGE, NAME, "add", 1, b"in a single trip", {})
+    cluster.as_soon_as(lambda: cluster.stores(leader, KEY), "the leader stores its promise")
+    cluster.wait(0.005)
+    cluster.expect(not any(cluster.stores(host, KEY) for host in others), "the leader waits for its disk")
+    cluster.wait(0.1)
+    cluster.expect(responses and told(responses[0]) == "ok", f"two phases do without that disk: {responses}")
+
+
+def proposal_from_a_former_replica(cluster: ScenarioCluster) -> None:
+    """A proposal arrives when its leader's seat has lost the promise, as in a removal. It must not replace a value."""
+    one, two, three = cluster.holders(KEY)
+    lower, higher = _ballot(cluster, 1), _ballot(cluster, 2)
+    for host in (two, three):
+        _accept(cluster, host, lower, b"chosen")
+    shown = cluster.change(two, NAME, "get")[2][0]
+    record = accepted_record(Register(b"late", version=higher), higher + 1)
+    _send(cluster, one, Op.PROPOSE, KEY, one.node.cluster.replica.epoch, 0, loads(record.encode()))
+    cluster.part([three], [one, two])
+    cluster.expect(shown == _get(cluster, one) == b"chosen", "what was read is not replaced by an unrelated state")
+
+
+def proposal_without_responses(cluster: ScenarioCluster) -> None:
+    """The other seats accept a proposal in one trip, and their responses are lost. The leader must not deny it."""
+    leader, *others = cluster.holders(KEY)
+    cluster.part([leader], others, one_way=True)
+    outcome = told(cluster.change(leader, NAME, "add", 1))
+    cluster.heal()
+    cluster.rest()
+    value = _get(cluster, leader)
+    cluster.expect(may_be_done(outcome) and value == b"1", f"the outcome is unknown: {outcome}, {value!r}")
+
+
 def change_that_arrives_late(cluster: ScenarioCluster) -> None:
     """The first copy of a change comes when the key has changed so often that nobody remembers the second copy."""
     host = cluster.holders(KEY)[0]
@@ -257,11 +302,13 @@ def _expect_empty_disks(cluster: ScenarioCluster) -> None:
 
 def read_for_update_of_a_half_done_change(cluster: ScenarioCluster) -> None:
     """One node has accepted a state. A read for update may show it only once a majority has."""
+    cluster.use_two_phases()
     range_of_a_half_done_change(cluster, read=_get_for_update)
 
 
 def read_for_update_below_a_promise(cluster: ScenarioCluster) -> None:
     """Two nodes have a state by repair, and the third a newer one. Their promise does not yet make the first final."""
+    cluster.use_two_phases()
     one, two, three = cluster.holders(KEY)
     first, second = _ballot(cluster, 1), _ballot(cluster, 2)
     for host in (one, three):
@@ -281,6 +328,7 @@ def read_for_update_below_a_promise(cluster: ScenarioCluster) -> None:
 
 def read_for_update_after_a_prepare(cluster: ScenarioCluster) -> None:
     """The responses to a PREPARE are delayed, and a change ends meanwhile. They do not do for a read that follows."""
+    cluster.use_two_phases()
     one, two, three = cluster.holders(KEY)
     cluster.part([one], [two, three], one_way=True)
     cluster.send(one, Op.GET_FOR_UPDATE, NAME, {})
@@ -295,6 +343,7 @@ def read_for_update_after_a_prepare(cluster: ScenarioCluster) -> None:
 
 def read_for_update_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
     """A replica does not list GET_FOR_UPDATE in its HELLO. A node relays a plain read to it, which stores nothing."""
+    cluster.use_two_phases()
     earlier, relay = cluster.holders(KEY)[0], cluster.others(KEY)[0]
     relay.node.cluster.peer_ops[earlier.id] -= {Op.GET_FOR_UPDATE}
     _get_for_update(cluster, relay)
@@ -305,6 +354,7 @@ def read_for_update_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
 
 def promise_without_a_change(cluster: ScenarioCluster) -> None:
     """No change follows a relayed read for update of an absent key. Its promise is collected."""
+    cluster.use_two_phases()
     _get_for_update(cluster, cluster.others(KEY)[0])
     cluster.expect(cluster.holders(KEY)[0].node.cluster.replica.read(OBJECT_KEY) is not None, "the promise is stored")
     _expect_empty_disks(cluster)
@@ -347,9 +397,11 @@ def one_client_goes_from_node_to_node(cluster: ScenarioCluster) -> None:
 
 def proposal_that_never_left(cluster: ScenarioCluster) -> None:
     """A former leader proposes under its old promise, and its own node refuses. So it knows that nothing was done."""
-    one, two, _ = cluster.holders(KEY)
-    outcome, value = _add_while_cut_off(cluster, one, leaders=[one, two])
-    cluster.expect(not may_be_done(outcome) and value == b"2", f"nothing was done: {outcome}, {value!r}")
+    one = cluster.holders(KEY)[0]
+    _count(cluster, one, NAME)
+    _prepare(cluster, one, _ballot(cluster, 1))
+    outcome, value = _add_while_cut_off(cluster, one, leaders=[])
+    cluster.expect(not may_be_done(outcome) and value == b"1", f"nothing was done: {outcome}, {value!r}")
 
 
 def proposal_that_one_node_has_stored(cluster: ScenarioCluster) -> None:

@@ -48,11 +48,11 @@ class _Counter:
         self._stage.expect(sorted(self._numbers) == expected, "each increment is applied once")
 
     def leaders_during(self, seconds: float) -> set[str]:
-        """Wait, and return the names of the nodes that have sent a PREPARE or an ACCEPT meanwhile."""
+        """Wait, and return the names of the nodes that have sent a ballot meanwhile."""
         network, leaders = self._stage.sim.network, set()
 
         def watch(end: End, data: bytes) -> None:
-            if any(message[0] in (Op.PREPARE, Op.ACCEPT) for message in FrameReader().feed(data)):
+            if any(message[0] in (Op.PREPARE, Op.ACCEPT, Op.PROPOSE) for message in FrameReader().feed(data)):
                 leaders.add(end.far.owner.place)
 
         before, network.watch = network.watch, watch
@@ -110,6 +110,13 @@ def contest_on_a_fast_network(cluster: ScenarioCluster) -> None:
 
 
 @shaped(nodes=3)
+def contest_in_two_phases(cluster: ScenarioCluster) -> None:
+    """The same without PROPOSE, where each leader's PREPARE can outbid the ACCEPT of another."""
+    cluster.use_two_phases()
+    contest_on_a_fast_network(cluster)
+
+
+@shaped(nodes=3)
 def busy_key_in_three_regions(cluster: ScenarioCluster) -> None:
     """A key is busy in a distant region, and then in all three. Its home takes over, and stays its only leader."""
     counter, (home, second, third) = _Counter(cluster), _spread(cluster, 50)
@@ -120,6 +127,13 @@ def busy_key_in_three_regions(cluster: ScenarioCluster) -> None:
     cluster.wait(2)
     cluster.expect(counter.leaders_during(6) == {home.name}, "the key has one leader")
     counter.finish()
+
+
+@shaped(nodes=3)
+def busy_key_in_two_phases(cluster: ScenarioCluster) -> None:
+    """The same without PROPOSE. The home's first PREPARE then finds changes that their leader has not seen chosen."""
+    cluster.use_two_phases()
+    busy_key_in_three_regions(cluster)
 
 
 @shaped(nodes=3)

@@ -167,6 +167,12 @@ class ScenarioCluster:
         id = None if action == "get" else self.world.now.to_bytes(16, "big")
         return self.ask(host, Op.CHANGE, key, action, argument, id, options)
 
+    def use_two_phases(self) -> None:
+        """Let all nodes take each other for a release without PROPOSE, until they connect again."""
+        for host in self.hosts:
+            for peer in host.node.cluster.view.peers:
+                peer.knows_propose = False
+
     def _served(self, host: Host, op: Op, key: bytes, *fields: Any) -> list[Any]:
         answer = self.ask(host, op, key, *fields)
         if answer[0] == Op.ERROR:
