@@ -26,6 +26,7 @@ SUBJECTS = {
         "instructions": ("bench.cost.instructions", "instructions of one put and one get"),
         "items": ("bench.cost.items", "CPU time of items and ranges"),
         "pieces": ("bench.cost.pieces", "how long single pieces of background work hold the event loop"),
+        "seats": ("bench.cost.seats", "how the cost of a change of the members grows with the partitions"),
         "counters": ("bench.cost.counters", "CPU time, rate and size of counters"),
         "client": ("bench.cost.client", "CPU time of a call of the Python client, beside redis-py"),
         "footprint": ("bench.cost.footprint", "memory of a node and of a connection, and start-up time"),

@@ -278,14 +278,14 @@ cdef class Replica(Records):
         return b"" if value is None else loads(value)[1]
 
     def take_modes(self, modes, seats=None):
-        """Apply what `put_mode` has written, ``{partition: mode}``, and new *seats* (as for `start`) if given."""
+        """Apply what `put_mode` has written, ``{partition: mode}``, and new *seats*, ``{partition: seats as bits}``."""
         cdef Py_ssize_t partition
         cdef bint is_seated
         for partition, mode in modes.items():
             self.given[partition] = mode
         changed = set(modes)
-        for partition in range(0 if seats is None else self.partitions):
-            is_seated = seats[partition]
+        for partition, bits in (seats or {}).items():
+            is_seated = bits != 0
             if self.own[partition] != is_seated:
                 self.own[partition] = is_seated
                 changed.add(partition)

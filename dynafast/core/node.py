@@ -373,6 +373,7 @@ class Node:
 
     def close(self) -> None:
         """Prepare for a clean stop. After this the shell closes the store, and calls the node no more."""
+        self.cluster.save_entries()
         self._incarnations.forget()
         if self.ended == "removed":
             self.cluster.save_removal()  # again, in case the disk was full when the node was told

@@ -80,6 +80,9 @@ class _Speaker:
             self.gossip.hurry()
         return True
 
+    def save_entries(self) -> None:
+        """Do nothing, since there is no store."""
+
     ask_all = BackgroundRunner.ask_all
 
     def call(

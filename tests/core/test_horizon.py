@@ -72,7 +72,7 @@ def test_there_is_no_horizon_if_a_member(cluster, cause):
 
 def test_there_is_no_horizon_while_the_view_is_stale(cluster):
     pipe = cluster.client(0)
-    cluster.members[0].node.cluster._stale.add(0)
+    cluster.members[0].node.cluster._mark_stale([0])
     assert pipe.ask(Op.HORIZON)[2]["time_ms"] is None
 
 

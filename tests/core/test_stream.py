@@ -89,7 +89,7 @@ def test_mode_is_checked_before_each_slice() -> None:
     state, steps = begin()
     steps.send(messages.Streamed(state.replica.epoch, PAGE, KEYS[1], True, []))
     next(steps)
-    state.replica.take_modes({0: MODE_NONE}, bytes(state.facts.partitions))
+    state.replica.take_modes({0: MODE_NONE}, {0: 0})
     with pytest.raises(RefusedError, match="no longer needs"):
         next(steps)
     assert state.store.get(KEYS[1]) is None

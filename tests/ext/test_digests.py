@@ -106,7 +106,7 @@ def test_a_hand_over_drops_only_the_digests_of_its_partition():
     def known():
         return [replica.hot.digests.get(key) is not None for key in keys]
 
-    replica.take_modes({2: MODE_GIVEN}, b"\1\1\0\1")
+    replica.take_modes({2: MODE_GIVEN}, {2: 0})
     assert known() == [True, True, True, True]  # the seat has moved, but the records are still there
     batch = Batch()
     replica.put_clearance(batch, 2)

@@ -270,7 +270,8 @@ class ReplicaMachine(RuleBasedStateMachine):
         self.replica.put_mode(batch, partition, MODE_NONE if mode == MODE_SEATED else mode, b"cursor")
         self.store.write(batch)
         model.modes[partition] = mode
-        self.replica.take_modes({partition: MODE_NONE if mode == MODE_SEATED else mode}, self.seats())
+        seats = {partition: self.seats()[partition]}
+        self.replica.take_modes({partition: MODE_NONE if mode == MODE_SEATED else mode}, seats)
         if clear:
             self.replica.cleared(partition)
         assert self.replica.cursor(partition) == (b"" if mode in (MODE_NONE, MODE_SEATED) else b"cursor")

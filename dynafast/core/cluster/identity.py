@@ -4,12 +4,16 @@ Reads and writes only through the store that it is given. Knows nothing of the f
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Self
+
+from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.clock import from_ms, to_ms
 from dynafast._ext.codec import dumps, loads
+from dynafast._ext.data.seat_rows import difference
 from dynafast.core.cluster.entries import Entry
+from dynafast.core.cluster.seats import repack
 from dynafast.errors import PeerProtocolError, StoreFormatError
 from dynafast.protocol import HASH_NAME
 from dynafast.storage.interface import Batch, Family, Store, entries, walk
@@ -20,6 +24,7 @@ _STEADY = b"clock.steady"
 _ERA = b"clock.era"
 _WATERMARK = b"clock.watermark"
 _ENTRY = b"entry/"
+_DELTA = b"delta/"
 _GIVEN = b"given/"
 _EPOCH = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
 _GRANT = b"grant/"
@@ -27,6 +32,7 @@ _PERMIT = b"permit"
 _PROTECTED = b"protected"
 _REMOVED = b"removed"
 _IN_REGIONS = " in regions"  # makes earlier releases refuse the data directory: they would ignore its regions
+_DELTA_SHARE_MAX = 1 / 4  # of the size of an entry's seats
 _LEAD_MS = 2_000  # timestamps are saved a second ahead
 
 Given = dict[int, dict[int, tuple[bytes, int]]]  # partition -> seat -> (node that it was given to, k)
@@ -153,9 +159,41 @@ def put_entries(batch: Batch, known: Iterable[Entry]) -> None:
         batch.put(Family.META, _ENTRY + entry.id, dumps(entry.to_wire()))
 
 
+def put_delta(batch: Batch, base: Entry, entry: Entry) -> bool:
+    """Add to a batch how *entry* differs from *base*, which `put_entries` has stored. Return whether that was done.
+
+    It is done only if nothing but a few seats differ. Earlier releases ignore a delta, and get the entry by gossip. So
+    it must not be used for a node's own entry. A delta names its base by a hash, and lapses when that is replaced.
+    """
+    if replace(base, version=entry.version, seats=entry.seats).to_wire() != entry.to_wire():
+        return False
+    gone = difference(base.seats, entry.seats)
+    added = difference(entry.seats, base.seats)
+    if len(gone) + len(added) > _DELTA_SHARE_MAX * len(entry.seats) or repack(base.seats, gone, added) != entry.seats:
+        return False
+    batch.put(Family.META, _DELTA + entry.id, dumps([_hash_of(base), entry.version, gone, added]))
+    return True
+
+
 def load_entries(store: Store) -> list[Entry]:
     """Return the member entries that the data directory remembers."""
+    deltas = {key.removeprefix(_DELTA): loads(value) for key, value in _under(store, _DELTA)}
+    return [_with_delta(base, *deltas[base.id]) if base.id in deltas else base for base in load_bases(store)]
+
+
+def load_bases(store: Store) -> list[Entry]:
+    """Return the member entries as they were last stored whole, which is how earlier releases read them."""
     return [Entry.from_wire(loads(value)) for _, value in _under(store, _ENTRY)]
+
+
+def _with_delta(base: Entry, base_hash: int, version: int, gone: bytes, added: bytes) -> Entry:
+    if base_hash != _hash_of(base):
+        return base
+    return replace(base, version=version, seats=repack(base.seats, gone, added))
+
+
+def _hash_of(entry: Entry) -> int:
+    return xxh3_64_intdigest(dumps(entry.to_wire()))
 
 
 def last_address(store: Store) -> str | None:

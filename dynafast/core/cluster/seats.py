@@ -24,6 +24,7 @@ _GIVEN = 0x80  # bit in the byte of the seat's number: the seat was given away, 
 
 
 SEAT_SIZE = _SEAT.size
+SMALL_ENTRY_SEATS = 1024  # an entry with no more seats is cheap enough to be written and sent very often
 SEAT_MASKS = range(1, 1 << SEATS_MAX_COUNT)  # the seats that a peer may state, as bits, if it has any
 VACANT_K = 1 << 16  # more than the hand-overs that a seat can have had without any remaining node knowing
 

@@ -13,6 +13,7 @@ gossip had been slower, which quorums and handovers tolerate. Three rules cover 
 * A node refreshes all partitions before it judges whether a removal would lose data.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -27,12 +28,14 @@ from dynafast.core.cluster.entries import Entry, Membership, arrived_at_host
 from dynafast.core.cluster.identity import ClusterFacts, Given
 from dynafast.core.cluster.placement import Member, Placement
 from dynafast.core.cluster.regions import Placements, group_seats, in_turns, place_regions
-from dynafast.core.cluster.seats import Seat, SeatGroup, SeatMap, pack, repack, unpack
+from dynafast.core.cluster.seats import SEAT_SIZE, SMALL_ENTRY_SEATS, Seat, SeatGroup, SeatMap, pack, repack, unpack
 from dynafast.errors import BadRequestError, InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
 from dynafast.storage.interface import Batch, Space, Store
 
 NO_HOST = -1  # the number of a host on which no member runs
+EXTRA_HANDOVERS = 64  # in which the seats beyond those of a small entry move
+HANDOVER_MAX = 256  # partitions
 
 
 class Trace(Protocol):
@@ -98,7 +101,7 @@ class ClusterState:
         replica: the records that this node holds.
         clock: the clock of this node.
         placing: `dynafast.core.cluster.placement.place`, or a version of it that remembers results.
-        group_size: how many partitions one piece of work refreshes or hands over.
+        group_size: how many partitions one piece of work refreshes or looks at.
         after_sync: calls a function once everything written so far is durable.
         trace: receives events.
         observer: is told of the changes.
@@ -170,9 +173,11 @@ class ClusterState:
         self._placement: Placements  # for these, or for earlier ones
         self._is_placed = False  # whether it is for these
         self._targets: list[list[list[bytes]]] = [[] for _ in range(facts.partitions)]  # of each region
-        self._stale: set[int] = set()
+        self._stale: OrderedDict[int, None] = OrderedDict()  # in the order in which they will be refreshed
+        self._most_seats = 0  # in the entry of any member
         self._outbid: dict[int, list[Seat]] = {}  # partition -> seats in this node's entry that others have claimed
         self._unwritten: dict[bytes, Entry] = {}  # entries of other nodes that the store has refused
+        self._bases = {base.id: base for base in identity.load_bases(store) if base.id != own.id}  # of their deltas
         self._following = 0  # the highest GC epoch that was written to follow a peer
 
     def start(self) -> None:
@@ -239,13 +244,7 @@ class ClusterState:
                 told.append(entry)
         news = self.membership.merge(told)
         self._unwritten.update((entry.id, entry) for entry in news)
-        batch = Batch()
-        identity.put_entries(batch, self._unwritten.values())
-        try:
-            self.write(batch)
-            self._unwritten.clear()
-        except StoreError as error:  # written with the next entries; after a restart other nodes send them again
-            self.trace("store.refused", what="member entries", error=str(error))
+        self._write_entries()
         if not news:
             return not self._unwritten
         for entry in news:
@@ -258,12 +257,36 @@ class ClusterState:
         self._observer.members_changed()
         return not self._unwritten
 
+    def save_entries(self) -> None:
+        """Write the entries that the store has refused. Write those with deltas whole, for earlier releases."""
+        for id, base in list(self._bases.items()):
+            if self.membership.entries[id].version != base.version:
+                self._unwritten[id] = self.membership.entries[id]
+                del self._bases[id]
+        self._write_entries()
+
+    def _write_entries(self) -> None:
+        """Write the entries of other nodes that have changed. While their seats move, most take only a delta."""
+        batch = Batch()
+        whole: dict[bytes, Entry] = {}
+        for id, entry in self._unwritten.items():
+            if id not in self._bases or not identity.put_delta(batch, self._bases[id], entry):
+                whole[id] = entry
+        identity.put_entries(batch, whole.values())
+        try:
+            self.write(batch)
+        except StoreError as error:  # written with the next entries; after a restart other nodes send them again
+            self.trace("store.refused", what="member entries", error=str(error))
+            return
+        self._unwritten.clear()
+        self._bases |= whole
+
     def hear(self, id: bytes, report: Report) -> None:
         """Take the latest report of node *id*."""
         was_nearly_full = self._is_nearly_full(id)
         self.reports[id] = report
         if report.is_nearly_full != was_nearly_full:
-            self._stale.update(range(self.facts.partitions))
+            self._mark_stale(range(self.facts.partitions))
             self.refresh_some()
 
     def hear_rules(self, id: bytes, *, are_earlier: bool) -> None:
@@ -281,7 +304,7 @@ class ClusterState:
         if is_mixed == self.is_mixed:
             return False
         self.is_mixed = is_mixed
-        self._stale.update(range(self.facts.partitions))
+        self._mark_stale(range(self.facts.partitions))
         return True
 
     def _is_nearly_full(self, id: bytes) -> bool:
@@ -293,6 +316,17 @@ class ClusterState:
         """Return the seats that this node serves, without those that another node has claimed meanwhile."""
         entered = unpack(self.own.seats, partitions=self.facts.partitions, replicas=self.facts.replicas)
         return [seat for seat in entered if not self.seats.is_outbid(self.own.id, seat)]
+
+    @property
+    def handover_size(self) -> int:
+        """How many partitions a node gives, takes or drops in one `change_own`.
+
+        Each change writes the node's whole entry, and earlier releases read no other form of it. With groups of a fixed
+        size, twice the seats would write four times the bytes. So the groups grow with the largest entry, which bounds
+        the number of changes.
+        """
+        extra_seats = max(0, min(self._most_seats, self.facts.partitions) - SMALL_ENTRY_SEATS)
+        return min(HANDOVER_MAX, self.group_size + extra_seats // EXTRA_HANDOVERS)
 
     def change_own(
         self,
@@ -530,7 +564,10 @@ class ClusterState:
 
     def _set_placement(self, placement: Placements) -> None:
         self._placement, self._is_placed = placement, True
-        self._stale.update(range(self.facts.partitions))
+        self._mark_stale(range(self.facts.partitions))
+
+    def _mark_stale(self, partitions: Iterable[int]) -> None:
+        self._stale.update(dict.fromkeys(partitions))
 
     def _follow_entries(self) -> set[int]:
         """Take in the present entries. Return the partitions whose seats have changed, which are stale now."""
@@ -544,7 +581,8 @@ class ClusterState:
         self.replica.shared = self.view.most > 1
         known = self.membership.entries.values()
         moved = self.seats.update([self.own if entry.id == self.own.id else entry for entry in known])
-        self._stale |= moved
+        self._mark_stale(sorted(moved))
+        self._most_seats = max(len(entry.seats) for entry in members or [self.own]) // SEAT_SIZE
         self._follow_rules()
         before = self._to_place
         self._to_place = tuple(Member(id=it.id, weight=it.weight, zone=it.zone, host=it.host) for it in placed)
@@ -556,11 +594,12 @@ class ClusterState:
 
     def _next_stale(self, first: Iterable[int] = ()) -> set[int]:
         """Return a group of stale partitions, which begins with *first*."""
-        return set(islice(dict.fromkeys([*first, *sorted(self._stale)]), self.group_size))
+        candidates = chain(islice(first, self.group_size), islice(self._stale, self.group_size))
+        return set(islice(dict.fromkeys(candidates), self.group_size))
 
     def _refresh(self, partitions: set[int], modes: Mapping[int, int] | None = None) -> None:
-        self._stale -= partitions
         for partition in sorted(partitions):  # the order of a set can depend on how it was built
+            self._stale.pop(partition, None)
             self.seats.settle(partition)
             self._set_row(partition)
             listed = self.seats.listed(self.own.id, partition)
@@ -569,7 +608,7 @@ class ClusterState:
             else:
                 self._outbid.pop(partition, None)
         if partitions or modes:
-            self.replica.take_modes(modes or {}, self.view.own)
+            self.replica.take_modes(modes or {}, {partition: self.view.own[partition] for partition in partitions})
         self._observer.partitions_changed(partitions)
 
     def _set_row(self, partition: int) -> None:

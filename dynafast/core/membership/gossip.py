@@ -3,6 +3,9 @@
 Source: Dynamo (SOSP 2007), section 4.8. Once a second a node compares a hash of all its entries with a random peer. If
 the hashes differ, the two compare digests, and exchange the entries that differ. After news the next exchanges follow
 quickly and begin with the digests, so that a change reaches all nodes of a small cluster in a fraction of a second.
+
+An entry travels whole, so the quick exchanges slow down while they carry entries with many seats. Twice the seats take
+twice as long to move, and would otherwise send four times the bytes.
 """
 
 from collections.abc import Callable
@@ -16,6 +19,7 @@ from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import put_entries
+from dynafast.core.cluster.seats import SEAT_SIZE, SMALL_ENTRY_SEATS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, StoreError
@@ -36,6 +40,7 @@ class Gossip(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._quick_left = 0  # how many of the next exchanges are quick ones
+        self._quick_period_ns = QUICK_PERIOD_NS
         self._exchange_ns = 0  # when the last exchange began
         self._next_exchange_ns = 0
 
@@ -53,12 +58,13 @@ class Gossip(BackgroundTask):
     def hurry(self) -> None:
         """Make the next exchanges quick, since there is news. News that arrives meanwhile shares the first one."""
         self._quick_left = QUICK_EXCHANGES
-        self._next_exchange_ns = min(self._next_exchange_ns, self._exchange_ns + QUICK_PERIOD_NS)
+        self._next_exchange_ns = min(self._next_exchange_ns, self._exchange_ns + self._quick_period_ns)
 
     def tick(self, now_ns: int) -> None:
         """Begin an exchange with a random peer if one is due."""
         if now_ns >= self._next_exchange_ns:
-            self._next_exchange_ns = now_ns + (QUICK_PERIOD_NS if self._quick_left else PERIOD_NS)
+            self._next_exchange_ns = now_ns + (self._quick_period_ns if self._quick_left else PERIOD_NS)
+            self._quick_period_ns = QUICK_PERIOD_NS
             is_quick = self._quick_left > 0
             self._quick_left = max(0, self._quick_left - 1)
             linked = self.cluster.linked_peers()
@@ -153,7 +159,7 @@ class Gossip(BackgroundTask):
     def _compare_hashes(self, peer: Peer) -> None:
         def done(result: GossipResponse | None, _error: DynafastError | None) -> None:
             if result is not None and result.get("same"):
-                self.cluster.learn([])  # writes the entries that the store has refused so far
+                self.cluster.save_entries()
                 self.runner.component(Incarnations).heard()
             elif peer.link is not None:
                 self._exchange([peer])
@@ -181,4 +187,11 @@ class Gossip(BackgroundTask):
             self.runner.call(peer, messages.Gossip({"entries": wanted}), RESPONSE_MS)
 
     def _take(self, entries: list[Map]) -> bool:
-        return self.cluster.learn([Entry.from_wire(fields) for fields in entries])
+        taken = [Entry.from_wire(fields) for fields in entries]
+        self._slow_down(taken)
+        return self.cluster.learn(taken)
+
+    def _slow_down(self, entries: list[Entry]) -> None:
+        seats = max((len(entry.seats) for entry in entries), default=0) // SEAT_SIZE
+        period_ns = min(PERIOD_NS, QUICK_PERIOD_NS * seats // SMALL_ENTRY_SEATS)
+        self._quick_period_ns = max(self._quick_period_ns, period_ns)

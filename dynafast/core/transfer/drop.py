@@ -68,7 +68,7 @@ class Drop(BackgroundTask):
         due: dict[int, list[Peer]] = {}
         waited = sorted((at_ns, partition) for partition, (at_ns, _) in self._due.items() if at_ns <= now_ns)
         free = [partition for _, partition in waited if partition not in self._busy and not taking.busy(partition)]
-        for partition in free[: GROUPS_MAX * self.cluster.group_size]:
+        for partition in free[: min(messages.ROOTS_MAX, GROUPS_MAX * self.cluster.handover_size)]:
             holders = self._reached(partition)
             if holders is None:
                 self._later(partition)
@@ -138,9 +138,10 @@ class Drop(BackgroundTask):
                 self.runner.trace("drop.failed", peer=peer.name, error=str(error))
         whole = (1 << self.cluster.facts.replicas) - 1
         handed_over = [p for p in partitions if seats[p] == whole and roots[p] is not None]
-        for first in range(0, len(handed_over), self.cluster.group_size):
+        size = self.cluster.handover_size
+        for first in range(0, len(handed_over), size):
             yield Rest()
-            self._drop(handed_over[first : first + self.cluster.group_size], roots)
+            self._drop(handed_over[first : first + size], roots)
 
     def _hand_over(
         self, peer: Peer, partitions: list[int], roots: dict[int, int | None], seats: dict[int, int]

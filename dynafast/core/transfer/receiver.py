@@ -67,7 +67,7 @@ class TransferReceiver(BackgroundTask):
         super().__init__(cluster, runner)
         self._needs = Needs(cluster, runner)
         self._blockers = Blockers(cluster, self._needs)
-        self._scheduler = Scheduler(runner, cluster.group_size)
+        self._scheduler = Scheduler(cluster, runner)
         self._transfers = self._scheduler.transfers
         self._copying = Copying(self, self._scheduler, self._needs)
         self._seating = Seating(self, self._scheduler, self._needs)

@@ -9,6 +9,7 @@ from dynafast.backoff import Backoff
 from dynafast.core.background.conversation import Conversation, Conversations
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.seats import Seat
+from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.sync import Passed
 from dynafast.errors import DynafastError
 
@@ -93,7 +94,7 @@ class Transfer:
 class Scheduler:
     """Runs the steps that are due, and limits how many conversations they have at once.
 
-    A handler gets at most *group_size* transfers at a time, which bounds the work of each message and each turn.
+    A handler gets at most `ClusterState.handover_size` transfers at a time, which bounds each message and each turn.
 
     Attributes:
         transfers: partition -> its transfer.
@@ -102,8 +103,9 @@ class Scheduler:
         urgent: short conversations, which must not wait behind the bulk ones.
     """
 
-    def __init__(self, runner: BackgroundRunner, group_size: int) -> None:
-        self._runner, self._group_size = runner, group_size
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        self._cluster = cluster
+        self._runner = runner
         self.transfers: dict[int, Transfer] = {}
         self.handlers: list[tuple[set[Step], Callable[[list[Transfer]], None]]] = []
         self.bulk = Conversations(runner, BULK_MAX, response_ms=PAGE_MS)
@@ -129,7 +131,7 @@ class Scheduler:
             self._runner.admission.run(partial(self._continue_pass, advance), awaited=self._due[0].giver is not None)
 
     def _continue_pass(self, advance: Callable[[list[Transfer]], None]) -> None:
-        group = [self._due.popleft() for _ in range(min(self._group_size, len(self._due)))]
+        group = [self._due.popleft() for _ in range(min(self._cluster.handover_size, len(self._due)))]
         if self._due:
             self._runner.admission.later(partial(self._continue_pass, advance), awaited=self._due[0].giver is not None)
         idle = [one for one in group if one.queued is None and not one.busy]

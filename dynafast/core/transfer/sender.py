@@ -26,7 +26,7 @@ from dynafast.core.background.chore import Chore
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
-from dynafast.core.cluster.state import ClusterState
+from dynafast.core.cluster.state import HANDOVER_MAX, ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.membership.reachability import may_seat
@@ -38,6 +38,8 @@ from dynafast.storage.interface import Batch
 LOOK_NS = 100_000_000
 REMIND_NS = 1_000_000_000
 RESPONSE_MS = 3_000
+
+assert HANDOVER_MAX <= min(messages.GIFTS_MAX, messages.CLAIMS_MAX), "A handover must fit into one message."
 
 
 class TransferSender(BackgroundTask):
@@ -75,7 +77,7 @@ class TransferSender(BackgroundTask):
 
     def _forget_arrived(self) -> None:
         """Remove a group of the gifts that have been taken from this node's entry."""
-        arrived = sorted(self._arrived)[: self.cluster.group_size]
+        arrived = sorted(self._arrived)[: self.cluster.handover_size]
         given = self.cluster.gifts_of(partition for partition, _ in arrived)
         batch = Batch()
         for partition, seat in arrived:
