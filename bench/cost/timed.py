@@ -62,8 +62,7 @@ def install(timer: Timer) -> None:
 
     def timed_start(runner: BackgroundRunner, kinds: Sequence[type[Component]]) -> None:
         start(runner, kinds)
-        for ticks in (runner._ticks, runner._urgent_ticks):
-            ticks[:] = [partial(timer.run, tick.__qualname__, tick) for tick in ticks]
+        runner._ticks = {task: partial(timer.run, tick.__qualname__, tick) for task, tick in runner._ticks.items()}
 
     def timed_call(
         runner: BackgroundRunner, peer: Any, request: Any, ms: int, done: Function | None = None, **options: bool

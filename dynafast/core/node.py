@@ -8,7 +8,7 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
 2. Call `accept` for each incoming connection, and `dial` for each connection that it has opened to a peer of `wanted`.
    Pass received bytes to the connection's ``feed``. Send what ``take`` returns for each connection of `take_dirty`,
    until nothing is ``unsent``. Call ``drop`` when the transport ends.
-3. Call `tick` at least every 50 ms, or every 300 ms while the node is idle (see `dynafast.shell.sleeping`).
+3. Call `tick` and `tick_lightly` when `dynafast.shell.tick_schedule` says so. More ticks do no harm.
 4. When `sync_wanted` is true, sync the store in a thread, then call `synced` with the number that the sync returned.
    A failed sync counts as a crash: stop the process, and send none of the responses that wait for the sync.
 5. When `reads_wanted` is true, take keys with `take_reads`, call the store's ``get_many`` with them, in a thread if the
@@ -40,6 +40,7 @@ from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.admission import Stopwatch
+from dynafast.core.background.agenda import Agenda
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.entries import Entry
@@ -66,6 +67,9 @@ from dynafast.storage.interface import READ_MAX, Store
 BUILD_COUNT = 512
 PARTITION_COST = 64  # refreshing or handing over a partition takes about as long as reading this many records
 GAP_MS = 1  # between two pieces of long work, so that no request waits for several of them
+
+# These requests arrive at all times. They are no events for the `Agenda`, although whatever they write or log is one.
+ROUTINE = frozenset({Op.PING, Op.GOSSIP, Op.STATUS, Op.RING})
 
 
 class Node:
@@ -130,6 +134,8 @@ class Node:
         redis_hosts: Mapping[str, str] | None = None,
         feed: FeedLimits | None = None,
     ) -> None:
+        self._agenda = Agenda()
+        self._log = trace
         facts = identity.facts
         saved, steady_ms = load_clock(store)
         clock = Clock(saved=saved, steady_ms=steady_ms, store=partial(save_clock, store))
@@ -150,7 +156,7 @@ class Node:
             placing=placing,
             group_size=max(1, build_count // PARTITION_COST),
             after_sync=lambda done: self.coordinator.after_sync(done),
-            trace=trace,
+            trace=self._trace,
             observer=self,
         )
         self.coordinator = Coordinator(
@@ -176,7 +182,8 @@ class Node:
             self.cluster,
             self.coordinator,
             random64=random64,
-            trace=trace,
+            trace=self._trace,
+            agenda=self._agenda,
             settings=settings,
             build_count=build_count,
             scan_partitions=scan_partitions,
@@ -196,6 +203,11 @@ class Node:
         self._access = Access(keys)
         self._links = Links(self.cluster, self.runner, seeds, self._access)
         self._redis = Redis(self.cluster, self.runner, settings, script_runner, self._access)
+
+    def _trace(self, event: str, /, **fields: object) -> None:
+        """Log an event. Whatever is worth a line in the log, such as a suspicion, is worth a tick too."""
+        self._agenda.note_event()
+        self._log(event, **fields)
 
     def _open_log(self, limits: FeedLimits | None, random64: Callable[[], int]) -> FeedLog | None:
         cluster = self.cluster
@@ -268,10 +280,10 @@ class Node:
         self.runner.tick(self.coordinator.now_ns)
         self._continue_stop()
 
-    def tick_requests(self) -> None:
-        """Do only the part of `tick` that clients wait for. A shell may call this instead of every other tick."""
+    def tick_lightly(self) -> None:
+        """Do only the part of `tick` that clients wait for, and what has reached its deadline."""
         self.coordinator.sweep()
-        self.runner.tick(self.coordinator.now_ns, urgent_only=True)
+        self.runner.tick_lightly(self.coordinator.now_ns)
 
     def synced(self, sequence: int) -> None:
         """Everything up to *sequence* is durable."""
@@ -354,6 +366,7 @@ class Node:
     def stop(self) -> None:
         """Drain the Redis connections, and then take no new requests. Those in flight still get their responses."""
         self.awaits_redis_clients = True
+        self._agenda.note_event()
         self._continue_stop()
 
     def _continue_stop(self) -> None:
@@ -382,10 +395,12 @@ class Node:
 
     def hello(self, connection: Connection, fields: dict[Any, Any]) -> dict[str, object]:
         """Check the HELLO of a caller; return the fields of this node's HELLO. Raises RefusedError."""
+        self._agenda.note_event()
         return self._links.hello(connection, fields)
 
     def linked(self, connection: Connection, fields: dict[Any, Any]) -> None:
         """A peer has responded to this node's HELLO. Raises RefusedError."""
+        self._agenda.note_event()
         self._links.linked(connection, fields)
 
     def refused(self, connection: Connection, code: str, message: str, details: object) -> None:
@@ -406,11 +421,14 @@ class Node:
 
     def dropped(self, connection: Connection) -> None:
         """A connection has ended."""
+        self._agenda.note_event()
         self._links.dropped(connection)
 
     def handle_request(self, connection: Connection, op: int, id: int, fields: list[object]) -> None:
         """Pass an infrequent request to its component. Raises RequestError, which becomes an error response."""
         self.coordinator.commit()  # components may only read what the store has accepted
+        if op not in ROUTINE:
+            self._agenda.note_event()
         try:
             self.runner.handler_of(Op(op))(connection, id, fields)
         except PeerProtocolError as error:

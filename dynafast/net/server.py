@@ -53,9 +53,9 @@ from dynafast.net.supervisor_messages import Supervision
 from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
 from dynafast.shell.handshakes import PAUSE_NS, Handshakes
-from dynafast.shell.sleeping import TICK_NS, Sleep
 from dynafast.shell.sync_interval import SyncInterval
 from dynafast.shell.tick_loop import TickLoop
+from dynafast.shell.tick_schedule import TICK_NS, TickSchedule
 from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_pages
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
@@ -188,7 +188,7 @@ class _Server:
         self._handshakes: Handshakes
         self._handshakes_wait = trio.Event()
         self._tick_loop: TickLoop
-        self._sleep: Sleep
+        self._schedule: TickSchedule
         self._ticks: Ticks
         self._pacing: Pacing
 
@@ -214,8 +214,8 @@ class _Server:
         self._handshakes = Handshakes(
             closures, clock=time.monotonic_ns, cpu_clock=time.thread_time_ns, wake=self._hurry_handshakes
         )
-        self._sleep = Sleep(self._node)
-        self._ticks = Ticks(self._sleep, self._tick)
+        self._schedule = TickSchedule(self._node)
+        self._ticks = Ticks(self._schedule, self._tick)
         self._sockets.notice = self._ticks.notice
         self._sockets.tick_if_due = self._ticks.tick_if_due
         self._sockets.rely_on_polling = self._ticks.rely_on_polling
@@ -283,7 +283,7 @@ class _Server:
             notify("STOPPING=1")
             self._turn()
             self._tick_loop.stop(time.monotonic_ns())
-            self._ticks.wake()
+            self._ticks.notice()
 
     def _read_keys(self) -> None:
         """Use new certificates, and the present list of what was revoked. Open connections continue."""
@@ -423,21 +423,18 @@ class _Server:
         _tell_time(self._node)
 
     def _tick(self) -> int | None:
-        """Run one tick of the `TickLoop`. Return the nanoseconds until the next, or None once the node has stopped."""
+        """Run one tick. Return the nanoseconds until the next, or None once the node has stopped."""
         self._turn()
-        if self._sleep.may_tick_lightly:
-            self._node.tick_requests()
+        if not self._schedule.begin_tick():
+            self._node.tick_lightly()
             self._sockets.pump()
-            return TICK_NS
-        self._sleep.before_tick()
+            return self._schedule.end_tick()
         self._pacing.tick(time.monotonic())
         self._store.tick()
         stopped = self._store.fatal is not None or self._tick_loop.tick(time.monotonic_ns())
         self._events.tick(time.monotonic_ns())
         self._node.runner.component(LogLosses).lines = lost_lines()
-        wait_ns = self._sleep.after_tick()
-        self._sockets.pump()
-        return None if stopped else wait_ns
+        return None if stopped else self._schedule.end_tick()
 
     async def _dial(self, peer: bytes, where: str) -> None:
         """Connect to a peer and serve the connection."""
@@ -446,7 +443,9 @@ class _Server:
         except (OSError, DynafastError) as error:
             if self._tick_loop.dialler.is_news(peer, str(error)):
                 log.info("peer.unreachable", peer=self._node.cluster.peers[peer].name, address=where, reason=str(error))
-            self._tick_loop.dialler.failed(peer, time.monotonic_ns())
+            self._turn()
+            self._tick_loop.dial_failed(peer, time.monotonic_ns())
+            self._ticks.notice()
             return
         self._tick_loop.dialler.connected(peer)
         sock = socket.socket(fileno=stream.socket.detach())
@@ -471,6 +470,7 @@ class _Server:
             self._turn()
             work.done(result)
             self._sockets.pump()
+            self._ticks.notice()
 
     async def _erase(self) -> None:
         """Run the eraser in a thread whenever it has work."""

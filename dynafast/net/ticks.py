@@ -1,4 +1,4 @@
-"""Runs the ticks of a node, on trio. `dynafast.shell.sleeping` decides how far apart they are.
+"""Runs the ticks of a node, on trio. `dynafast.shell.tick_schedule` decides how far apart they are.
 
 A trio timer that fires costs more than the tick itself. So while there is traffic, the task that serves the sockets
 runs each tick when it is due, and the timer is off.
@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import trio
 
-from dynafast.shell.sleeping import TICK_NS, Sleep
+from dynafast.shell.tick_schedule import TICK_NS, TickSchedule
 
 
 class Ticks:
@@ -18,8 +18,9 @@ class Ticks:
     Other tasks poll at the ticks too, so that they do not wake an idle process.
     """
 
-    def __init__(self, sleep: Sleep, tick: Callable[[], int | None]) -> None:
-        self._sleep, self._tick = sleep, tick
+    def __init__(self, schedule: TickSchedule, tick: Callable[[], int | None]) -> None:
+        self._schedule = schedule
+        self._tick = tick
         self._timer = trio.CancelScope()
         self._due = math.inf  # on trio's clock; infinite unless `run` is running
         self._is_polled = False  # see `rely_on_polling`
@@ -69,14 +70,8 @@ class Ticks:
 
     def notice(self) -> None:
         """End a long wait if the events that the node has just handled need ticks."""
-        if self._sleep.is_asleep and self._sleep.is_disturbed:
-            self.wake()
-        elif self._sleep.may_tick_early:
-            self._bring_forward(0)
-
-    def wake(self) -> None:
-        """Have the next tick come as soon as on a busy node."""
-        self._bring_forward(TICK_NS)
+        if self._schedule.is_asleep:
+            self._bring_forward(self._schedule.wait_ns())
 
     def _bring_forward(self, wait_ns: int) -> None:
         if (due := self._now() + wait_ns / 1e9) < self._due < math.inf:

@@ -46,6 +46,11 @@ class RedialPolicy:
         """Return the peers whose dial has been in flight for longer than a host within reach takes to respond."""
         return [peer for peer, since_ns in self._in_flight.items() if now_ns - since_ns > PATIENCE_MIN_NS]
 
+    def deadlines_ns(self) -> list[int]:
+        """Return when each pause ends, and when each dial in flight becomes `overdue`."""
+        overdue_ns = [since_ns + PATIENCE_MIN_NS + 1 for since_ns in self._in_flight.values()]
+        return overdue_ns + [until_ns for until_ns, _ in self._pauses.values()]
+
     def connected(self, peer: bytes) -> None:
         """The peer has accepted the connection."""
         self._in_flight.pop(peer, None)

@@ -15,6 +15,11 @@ class SyncInterval:
         self._bytes_max = bytes_max
         self._next_ns = 0
 
+    @property
+    def next_ns(self) -> int:
+        """When the present interval ends."""
+        return self._next_ns
+
     def due(self, unsynced_bytes: int, now_ns: int) -> bool:
         """Return whether a sync must begin now. If so, the next interval begins too."""
         if not unsynced_bytes or (now_ns < self._next_ns and unsynced_bytes < self._bytes_max):

@@ -1,4 +1,4 @@
-"""What a process does for its node at every tick, in this order. May not: do input or output; callbacks do that."""
+"""What a process does for its node at a full tick, in this order. May not: do input or output; callbacks do that."""
 
 from collections.abc import Callable
 
@@ -21,7 +21,7 @@ class TickLoop:
         uniform: returns a random number between its two arguments.
         interval: says when to sync although no response waits for that; None in durability ``group``.
         pump: sends what the core has produced, and begins a sync if a response waits for one.
-        dial: begins to connect to a peer, given its id and address. The process must tell `dialler` how that ended.
+        dial: begins to connect to a peer, given its id and address. Its end goes to `dialler` or to `dial_failed`.
         sync: begins a sync, unless one is in flight.
         ended: called with the reason when the node has ended itself and stops permanently.
 
@@ -64,12 +64,28 @@ class TickLoop:
             self._dial(peer, address)
         if self._interval is not None and self._interval.due(self._node.unsynced_bytes, now_ns):
             self._sync()
+        self._state_deadlines(now_ns)
         if self.stopping:
             return self._has_stopped(now_ns)
         if self._node.ended is not None:
             self._ended(self._node.ended)
             self.stop(now_ns)
         return False
+
+    def dial_failed(self, peer: bytes, now_ns: int) -> None:
+        """A peer was not reached: have a tick dial it again after a pause. The process must call `Node.at` first."""
+        self.dialler.failed(peer, now_ns)
+        self._state_deadlines(now_ns)
+
+    def _state_deadlines(self, now_ns: int) -> None:
+        deadlines_ns = self.dialler.deadlines_ns()
+        if self._interval is not None and self._node.unsynced_bytes:
+            deadlines_ns.append(self._interval.next_ns)
+        runner = self._node.runner
+        for deadline_ns in deadlines_ns:
+            if deadline_ns > now_ns:
+                # The core's clock may have another origin than that of the process.
+                runner.agenda.tick_all_by(runner.now_ns + deadline_ns - now_ns)
 
     def _has_stopped(self, now_ns: int) -> bool:
         if self._node.awaits_redis_clients:

@@ -10,6 +10,7 @@ from typing import cast
 
 from dynafast import messages
 from dynafast._ext.codec import dumps, loads
+from dynafast.core.background.agenda import Agenda
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.state import ClusterState
@@ -54,6 +55,7 @@ class _Speaker:
         self.link = self  # as a peer, it is always connected
         self.me = False
         self.admission = self
+        self.agenda = Agenda()
         self.sent = 0
         self.rounds = 0
         rng = world.random(f"gossip/{entry.name}")

@@ -27,7 +27,7 @@ from dynafast.core.node import Node
 from dynafast.core.redis.service import ScriptRunner
 from dynafast.core.requests.home_handover import Tenure
 from dynafast.protocol import Op, Status
-from dynafast.shell.sleeping import IDLE_NS, TICK_NS, Sleep
+from dynafast.shell.tick_schedule import IDLE_NS, TickSchedule
 from dynafast.storage.interface import ON_DISK, Place
 from dynafast.storage.memory import MemoryStore
 
@@ -119,8 +119,7 @@ class Member:
         self.store = store
         self.group = group
         self.node: Node
-        self.sleep: Sleep
-        self.ticked_ns = 0
+        self.schedule: TickSchedule
         self.up = False
         self.syncing = True  # a test may hold flushes back
         self.reading = True  # and reads of the disk
@@ -134,7 +133,7 @@ class Member:
 
     def next_tick_ns(self) -> int:
         """Return when a server in this state would tick next."""
-        return self.ticked_ns + (IDLE_NS if self.sleep.is_asleep and not self.sleep.is_disturbed else TICK_NS)
+        return self.node.runner.now_ns + self.schedule.wait_ns()
 
     def next_turn_ns(self) -> int:
         """Return when it would next have anything to do, if nothing arrived."""
@@ -143,11 +142,13 @@ class Member:
         return self.cluster.now_ns if uses_disk or node.has_work or node.computations.waiting else self.next_tick_ns()
 
     def tick_if_due(self) -> None:
-        if self.cluster.now_ns >= self.next_tick_ns():
-            self.sleep.before_tick()
+        if self.schedule.wait_ns():
+            return
+        if self.schedule.begin_tick():
             self.node.tick()
-            self.sleep.after_tick()
-            self.ticked_ns = self.cluster.now_ns
+        else:
+            self.node.tick_lightly()
+        self.schedule.end_tick()
 
 
 class Cluster:
@@ -275,7 +276,7 @@ class Cluster:
             keys=self.keys,
             script_runner=self.script_runner,
         )
-        member.sleep = Sleep(member.node)
+        member.schedule = TickSchedule(member.node)
         member.store.sync()
         member.up = True
 

@@ -7,6 +7,7 @@ from typing import Any, cast
 import pytest
 
 from dynafast import messages
+from dynafast.core.background.agenda import Agenda
 from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Sleep
 from dynafast.errors import BadRequestError, DynafastError, NotReachedError
 
@@ -19,7 +20,7 @@ class World:
         self.charged = 0
         self.asked: list[tuple[list[Any], Any]] = []
         self.pieces: list[Callable[[], None]] = []
-        self.node = cast("Any", SimpleNamespace(admission=self, call=self.call, now_ns=0))
+        self.node = cast("Any", SimpleNamespace(admission=self, agenda=Agenda(), call=self.call, now_ns=0))
 
     def run(self, piece: Callable[[], None], **_: bool) -> None:
         (self.charge if self.has_credit else self.later)(piece)

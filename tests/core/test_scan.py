@@ -195,7 +195,7 @@ def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeyp
 
     for name in ("run", "later"):
         monkeypatch.setattr(node.runner.admission, name, partial(hold_back, getattr(node.runner.admission, name)))
-    node.runner._ticks.append(tick)
+    node.runner._ticks[tick] = tick
     begun = cluster.now_ns
     first = cluster.client(0).ask(Op.SCAN, None)
     assert first[0] == Op.OK, first

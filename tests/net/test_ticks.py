@@ -7,7 +7,7 @@ import trio
 import trio.testing
 
 from dynafast.net.ticks import Ticks
-from dynafast.shell.sleeping import IDLE_NS, TICK_NS
+from dynafast.shell.tick_schedule import IDLE_NS, TICK_NS
 
 pytestmark = pytest.mark.trio
 
@@ -20,7 +20,8 @@ def ticking(count, *, is_disturbed=False):
         times.append(trio.current_time())
         return IDLE_NS if len(times) < count else None
 
-    return Ticks(SimpleNamespace(is_asleep=True, is_disturbed=is_disturbed, may_tick_early=False), tick), times
+    schedule = SimpleNamespace(is_asleep=True, wait_ns=lambda: TICK_NS if is_disturbed else IDLE_NS)
+    return Ticks(schedule, tick), times
 
 
 @pytest.mark.parametrize(("is_disturbed", "waited_ns"), [(False, IDLE_NS), (True, 100_000_000 + TICK_NS)])
@@ -41,7 +42,7 @@ async def test_other_tasks_continue_at_a_tick(autojump_clock, nursery):
 
 
 async def test_the_sockets_run_each_tick_once_and_only_between_the_first_and_the_last(mock_clock):
-    ticks, times = ticking(3)
+    ticks, times = ticking(3, is_disturbed=True)
     ticks.tick_if_due()
     assert times == []
     async with trio.open_nursery() as nursery:
@@ -53,7 +54,7 @@ async def test_the_sockets_run_each_tick_once_and_only_between_the_first_and_the
             mock_clock.jump(1)
             ticks.tick_if_due()
             assert len(times) == count
-            ticks.wake()
+            ticks.notice()
             await trio.testing.wait_all_tasks_blocked()
     assert len(times) == 3
 

@@ -1,8 +1,10 @@
 """What a process does for its node at each tick, and how it ends."""
 
 from dynafast.protocol import Op
-from dynafast.shell.sync_interval import SyncInterval
+from dynafast.shell.redial import REDIAL_NS
+from dynafast.shell.sync_interval import INTERVAL_NS, SyncInterval
 from dynafast.shell.tick_loop import DRAIN_NS, LEAVE_NS, TickLoop
+from dynafast.storage.interface import Batch
 from tests.core.harness import Cluster, Link, Member, Pipe
 
 
@@ -39,6 +41,20 @@ def test_peer_that_is_gone_is_dialled_until_it_is_reached() -> None:
     shell.tick_loop.dialler.failed(two.node.cluster.own.id, cluster.now_ns)
     shell.tick(1_000_000_000)
     assert shell.asked == ["dial n1"] * 2
+
+
+def test_a_sleeping_node_wakes_up_to_dial_again_and_to_sync() -> None:
+    cluster = Cluster(2)
+    one, two = cluster.members
+    cluster.kill(two)
+    interval = SyncInterval()
+    shell, agenda = Shell(cluster, one, interval=interval), one.node.runner.agenda
+    one.node.cluster.change_own(Batch())
+    shell.tick()
+    shell.tick_loop.dial_failed(two.node.cluster.own.id, cluster.now_ns)
+    assert agenda.all_ns <= cluster.now_ns + REDIAL_NS.pause(0) // 2
+    shell.tick(INTERVAL_NS - 1)
+    assert agenda.all_ns == cluster.now_ns + 1
 
 
 def test_peer_is_cut_off_only_while_its_host_does_not_respond_to_a_dial() -> None:

@@ -8,6 +8,7 @@ from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.trees import Scrub
 from dynafast.limits import NEWEST_FORMAT, TIMEOUT_MAX_MS
+from dynafast.shell.tick_schedule import TICK_NS
 from dynafast.sim.bugs.patches import applied, around, nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw
@@ -89,8 +90,9 @@ def test_an_idle_node_sleeps_until_a_request_comes():
     stage = ScenarioCluster(nodes=1)
     stage.begin()
     stage.hosts[0].node.runner.component(Scrub).slot_ns = 3_600_000 * MS  # the simulator may have hurried it
-    sleep = stage.hosts[0].running._sleep
-    stage.as_soon_as(lambda: sleep.is_asleep, "the node sleeps")
+    process = stage.hosts[0].running
+    stage.as_soon_as(lambda: process._tick_ns > stage.world.now + 200 * MS, "the node sleeps")
     stage.put(stage.hosts[0], KEY, b"value")
-    stage.wait(0.05)
-    assert not sleep.is_asleep
+    assert process._tick_ns <= stage.world.now + TICK_NS
+    stage.wait(0.1)
+    assert process._schedule.is_asleep

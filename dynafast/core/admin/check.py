@@ -149,6 +149,7 @@ class Checks(BackgroundTask):
                 check.ask()
             going.append(check)
         self._checks = going
+        self.tick_by(now_ns)
 
     def _check(self, connection: Connection, id: int, _request: messages.Check) -> None:
         if len(self._checks) >= CHECKS_MAX:

@@ -87,6 +87,9 @@ class Admission:
         starved_ns: returns for how long the event loop has been ready to run without getting a core.
         limit_percent: the largest share of the event loop's time that background work gets, apart from GC's own.
         refused: called with the error of a waiting piece whose write the store has refused.
+
+    Attributes:
+        pieces: a number that grows whenever a piece of a lane is queued or runs.
     """
 
     def __init__(
@@ -112,6 +115,7 @@ class Admission:
         self._credited_ns, self._credited_writes = now_ns, 0  # up to where the credits have grown
         self._written_ns = now_ns  # when they last grew for a write
         self._armed_cpu_ns: int | None = None  # the CPU time at which `_slice` began to wait for the shell's call
+        self.pieces = 0
         self._timing = False  # whether a piece is running
         self._used_ns = self._used_cpu_ns = 0  # by all pieces so far
         self._observed_ns, self._was_held = 0, False  # for the controller: the `_used_ns` that it knows of
@@ -231,6 +235,7 @@ class Admission:
         return self._common.left_ns > 0 or lane.left_ns > 0
 
     def _charge(self, lane: _Lane | None, piece: Piece) -> None:
+        self.pieces += lane is not None
         if self._timing:
             piece()
             return
@@ -264,6 +269,7 @@ class Admission:
     # ---- slices
 
     def _queue(self, lane: _Lane, piece: Piece) -> None:
+        self.pieces += 1
         lane.pieces.append(piece)
         self._arm()
 

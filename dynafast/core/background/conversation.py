@@ -150,7 +150,11 @@ class Conversations:
             if until_ns <= self._runner.now_ns:
                 self._runner.admission.later(piece, awaited=self._awaited)
             else:
-                self._sleeping.append((until_ns, piece))
+                self._sleep(until_ns, piece)
+
+    def _sleep(self, until_ns: int, piece: Piece) -> None:
+        self._sleeping.append((until_ns, piece))
+        self._runner.agenda.tick_all_by(until_ns)
 
     def _resume(
         self, conversation: Conversation, done: Done, result: Any = None, error: DynafastError | None = None
@@ -167,7 +171,7 @@ class Conversations:
             if isinstance(step, Rest):
                 self._runner.admission.later(partial(self._resume, conversation, done), awaited=self._awaited)
             elif isinstance(step, Sleep):
-                self._sleeping.append((self._runner.now_ns + step.ns, partial(self._resume, conversation, done)))
+                self._sleep(self._runner.now_ns + step.ns, partial(self._resume, conversation, done))
             elif isinstance(step, Await):
                 resume = partial(self._resume, conversation, done)
                 step.begin(lambda result: self._charge(partial(resume, result)))

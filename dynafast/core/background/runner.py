@@ -15,6 +15,7 @@ from dynafast._ext.request.prefetch import Prefetch
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece, Stopwatch
+from dynafast.core.background.agenda import Agenda
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.link_progress import CHECK_MS, Deadline, LinkProgress
 from dynafast.core.background.meter import Meter
@@ -26,6 +27,7 @@ from dynafast.protocol import Op
 
 Handler = Callable[[Connection, int, object], None]  # gets the id and the unchecked fields of a request
 Ops = Mapping[Op, Handler]
+Tick = Callable[[int], None]
 
 # Requests that peers send for their background work. Those that can wait do so for admission. The others run at once,
 # and their time is charged afterwards (`Admission.absorb`).
@@ -48,6 +50,7 @@ class BackgroundRunner:
         requests: the request path of the node.
         random64: returns random integers in 0..2**64-1.
         trace: receives events.
+        agenda: what the next ticks are needed for.
         settings: the settings that ``status --config`` shows.
         build_count: how many records background work reads in one piece.
         scan_partitions: how many partitions one page of a scan looks into.
@@ -67,6 +70,7 @@ class BackgroundRunner:
         *,
         random64: Callable[[], int],
         trace: Trace,
+        agenda: Agenda,
         settings: Mapping[str, object],
         build_count: int,
         scan_partitions: int,
@@ -79,6 +83,7 @@ class BackgroundRunner:
         self.requests = requests
         self.random64 = random64
         self.trace = trace
+        self.agenda = agenda
         self.settings = settings
         self.build_count = build_count
         self.scan_partitions = scan_partitions
@@ -90,8 +95,8 @@ class BackgroundRunner:
         self.streamed = Meter()
         self.computations = Computations()
         self._components: dict[type[Component], Component] = {}
-        self._ticks: list[Callable[[int], None]] = [self.admission.tick, self.progress.tick]
-        self._urgent_ticks: list[Callable[[int], None]] = [self.admission.tick]
+        self._ticks: dict[object, Tick] = {self.admission: self.admission.tick, self.progress: self.progress.tick}
+        self._urgent: dict[object, None] = {self.admission: None}
         self._handlers: dict[Op, Handler] = {}
 
     def start(self, kinds: Sequence[type["Component"]]) -> None:
@@ -99,9 +104,9 @@ class BackgroundRunner:
         for kind in kinds:
             component = self._components[kind] = kind(self._cluster, self)
             if isinstance(component, BackgroundTask):
-                self._ticks.append(component.tick)
+                self._ticks[component] = component.tick
                 if component.urgent:
-                    self._urgent_ticks.append(component.tick)
+                    self._urgent[component] = None
             for op, handler in component.ops().items():
                 bulk = op in ADMITTED or op in ABSORBED
                 self._handlers[op] = partial(self._handle_bulk, op, handler) if bulk else handler
@@ -138,9 +143,19 @@ class BackgroundRunner:
 
     # ---- events, for all components
 
-    def tick(self, now_ns: int, *, urgent_only: bool = False) -> None:
-        """Let every task do what is due, or only those that are `BackgroundTask.urgent`."""
-        for tick in self._urgent_ticks if urgent_only else self._ticks:
+    def tick(self, now_ns: int) -> None:
+        """Let every task do what is due."""
+        self.agenda.clear()
+        self._run(self._ticks.values(), now_ns)
+
+    def tick_lightly(self, now_ns: int) -> None:
+        """Do so only for the tasks that are `BackgroundTask.urgent`, or whose deadlines have come."""
+        due = self.agenda.take_due(now_ns)
+        tasks = [task for task in self._ticks if task in due or task in self._urgent] if due else self._urgent
+        self._run(map(self._ticks.__getitem__, tasks), now_ns)
+
+    def _run(self, ticks: Iterable[Tick], now_ns: int) -> None:
+        for tick in ticks:
             try:
                 tick(now_ns)
             except StoreError as error:  # the task tries again at its next tick
@@ -158,6 +173,7 @@ class BackgroundRunner:
 
     def partitions_changed(self, partitions: set[int]) -> None:
         """The targets or the owners of these partitions have changed."""
+        self.agenda.note_event()
         for component in self._components.values():
             component.changed(partitions)
 
@@ -193,14 +209,23 @@ class BackgroundRunner:
         return period_ns // 2 + self.random64() % (period_ns // 2)
 
     def call(
-        self, peer: Peer, request: Request[R], timeout_ms: int, done: Respond[R] = _ignore, *, fixed: bool = False
+        self,
+        peer: Peer,
+        request: Request[R],
+        timeout_ms: int,
+        done: Respond[R] = _ignore,
+        *,
+        fixed: bool = False,
+        routine: bool = False,
     ) -> None:
         """Send a request to a peer. ``done(response, error)`` is called once. A malformed response is an error too.
 
         Unless *timeout_ms* is *fixed*, the time on a narrow link mostly does not count: see `LinkProgress.applies`.
+        A *routine* request, such as a heartbeat, is no event, and the node may sleep while it is in flight.
         """
 
         def heard(result: object, error: DynafastError | None) -> None:
+            self.agenda.routine_in_flight -= routine
             response = None
             if error is None:
                 try:
@@ -211,6 +236,10 @@ class BackgroundRunner:
 
         op = request.op
         fields = list(encode(request))
+        if routine:
+            self.agenda.routine_in_flight += 1
+        else:
+            self.agenda.note_event()
         if not fixed and self.progress.applies(peer, op):
             deadline = Deadline(self.progress, peer, op, timeout_ms, self.now_ns)
             self.requests.call(peer, op, fields, timeout_ms=CHECK_MS, done=heard, extend=deadline.extension_ms)
@@ -251,10 +280,12 @@ class BackgroundRunner:
             except StoreError as error:
                 self._refused(error)
 
+        self.agenda.note_event()
         Prefetch(self.requests, keys, run).start()
 
     def after_sync(self, done: Callable[[], None]) -> None:
         """Call *done* once everything written so far is durable."""
+        self.agenda.note_event()
         self.requests.after_sync(done)
 
     def when_synced(self, done: Callable[[], None]) -> None:
@@ -303,8 +334,19 @@ class RequestHandler(Component, ABC):
 class BackgroundTask(Component, ABC):
     """A component that works at the node's ticks."""
 
-    urgent = False  # whether clients wait for its ticks, or its speed depends on them, so that it must get every one
+    urgent = False  # whether requests in flight depend on its ticks, so that it gets every light one too
 
     @abstractmethod
     def tick(self, now_ns: int) -> None:
-        """Do what is due. Called at every other tick of the node at least."""
+        """Do what is due. Called soon after each event, at its deadlines, and a few times a second: see `Agenda`."""
+
+    def tick_by(self, deadline_ns: int) -> None:
+        """Have this task's next tick come at *deadline_ns* at the latest, or as soon as possible if that has passed."""
+        self.runner.agenda.tick_by(self, deadline_ns)
+
+    def is_time(self, deadline_ns: int) -> bool:
+        """Return whether *deadline_ns* has come. If it has not, state it as a deadline."""
+        if self.runner.now_ns >= deadline_ns:
+            return True
+        self.tick_by(deadline_ns)
+        return False

@@ -4,7 +4,7 @@
 # times the number of peers.
 LOOK_NS = 100_000_000
 LOOK_EACH_NS = 1_000_000
-PING_NS = 250_000_000
+PING_NS = 300_000_000
 PING_EACH_NS = 10_000_000
 
 

@@ -270,7 +270,8 @@ class ClusterState:
         batch = Batch()
         whole: dict[bytes, Entry] = {}
         for id, entry in self._unwritten.items():
-            if id not in self._bases or not identity.put_delta(batch, self._bases[id], entry):
+            is_delta = id in self._bases and identity.put_delta(batch, self._bases[id], entry)
+            if not is_delta:
                 whole[id] = entry
         identity.put_entries(batch, whole.values())
         try:

@@ -136,9 +136,9 @@ class Standby(BackgroundTask):
         if self.role.term:
             self._tell(peer)
 
-    def tick(self, now_ns: int) -> None:
+    def tick(self, _now_ns: int) -> None:
         """Tell the peers that may not know the role."""
-        for id in [id for id, due_ns in self._untold.items() if due_ns <= now_ns] if self._untold else ():
+        for id in [id for id, due_ns in self._untold.items() if self.is_time(due_ns)] if self._untold else ():
             self._tell(self.cluster.peers[id])
 
     def _tell(self, peer: Peer) -> None:

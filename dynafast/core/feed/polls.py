@@ -90,8 +90,10 @@ class FeedPolls(BackgroundTask):
         for poll in waiting:
             if poll.position != log.writer.head or self._is_over(poll):
                 self._after_sync(log, poll)
+                self.tick_by(now_ns)  # under a steady load, the consumer's next poll finds entries by then
             else:
                 self._waiting.append(poll)
+                self.tick_by(poll.until_ns)
         if now_ns >= self._trim_ns or log.size > log.limits.size:
             self._trim_ns = now_ns + min(TRIM_MAX_NS, log.limits.retention_ms * 1_000_000 // TRIMS_PER_RETENTION)
             log.trim(self.runner.requests.time)

@@ -83,10 +83,10 @@ class AtomicExpiry(BackgroundTask):
         pages = [*(attempt.page for attempt in self._attempts), *self.queue.ready, *self.queue.filling.values()]
         return any(page.begun_ns <= found_ns for page in pages)
 
-    def tick(self, now_ns: int) -> None:
+    def tick(self, _now_ns: int) -> None:
         """Begin the next pages, and retry those that have failed."""
         for attempt in self._attempts:
-            if attempt.retry_ns is not None and now_ns >= attempt.retry_ns:
+            if attempt.retry_ns is not None and self.is_time(attempt.retry_ns):
                 self._begin(attempt)
         self._fill_window()
 

@@ -84,6 +84,7 @@ class Backlog(BackgroundTask):
         count.oldest = min(count.oldest, oldest)
         if self._after:
             self._next_ns = now_ns
+            self.tick_by(now_ns)
         else:
             self._last, self._reaped = count, min(self._reaped, count.tombstones + count.expired)
             self._next_ns += PAUSE_FACTOR * (now_ns - self._begun_ns)

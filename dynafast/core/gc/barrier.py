@@ -29,6 +29,7 @@ from dynafast._ext.data.reaping import count_clearances
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.triage import GarbagePage
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.agenda import NEVER_NS
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
@@ -118,9 +119,9 @@ class Barriers(RequestHandler):
 
     # ---- the leader
 
-    def is_due(self, *, hurry: bool) -> bool:
-        """Whether enough time has passed since the last barrier to begin another."""
-        return not self._is_leading and self.runner.now_ns >= self._pause_until_ns + (0 if hurry else self._spacing_ns)
+    def due_ns(self, *, hurry: bool) -> int:
+        """Return when enough time will have passed since the last barrier to begin another."""
+        return NEVER_NS if self._is_leading else self._pause_until_ns + (0 if hurry else self._spacing_ns)
 
     def begin(self, newest: int) -> None:
         """Begin a barrier for records with timestamps up to *newest*. Raises StoreError."""

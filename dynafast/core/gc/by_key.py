@@ -156,12 +156,12 @@ class KeyCollection(BackgroundTask):
         if self._prefetching:
             return
         if self._collection is not None:
-            if self._collection.agreed is not None and now_ns >= self._collection.again_ns:
+            if self._collection.agreed is not None and self.is_time(self._collection.again_ns):
                 self._collection.again_ns = now_ns + REAP_AGAIN_NS
                 self._reap(self._collection)
-        elif now_ns >= self._next_collection_ns and len(self._waiting) >= (
-            ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
-        ):
+        elif self._waiting and self.is_time(self._next_collection_ns):
+            if len(self._waiting) < ROUND_KEYS_MAX and not self.is_time(self._spaced_ns):
+                return
             self._next_collection_ns = now_ns + LOOK_NS
             if self.cluster.store.is_slow and epochs.obstacle(self) is None:
                 self._prefetch(now_ns)

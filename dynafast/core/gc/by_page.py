@@ -179,8 +179,12 @@ class PageCollection(BackgroundTask):
         """
         rest_ns, is_queueing = self.runner.rest_ms * 1_000_000, self.queue.ready or self._past_barrier
         pause_ns = rest_ns if is_queueing else rest_ns // SEALS_PER_REST
-        if self.runner.now_ns >= self._sealed_ns + pause_ns and self.queue.seal():
+        if self.runner.now_ns < self._sealed_ns + pause_ns:
+            if self.queue.filling:
+                self.runner.agenda.tick_all_by(self._sealed_ns + pause_ns)
+        elif self.queue.seal():
             self._sealed_ns = self.runner.now_ns
+            self.tick_by(self._sealed_ns)
 
     def _hindrance(self) -> str | None:
         for reap in self._reaps.values():
@@ -188,12 +192,12 @@ class PageCollection(BackgroundTask):
                 return f"{next(iter(reap.unconfirmed)).name} has not confirmed the last garbage collection"
         return epochs.obstacle(self) or self._failure or self._barriers.problem
 
-    def tick(self, now_ns: int) -> None:
+    def tick(self, _now_ns: int) -> None:
         """Take each page as far as it can go."""
         if not self.queue.size:
             return
         for slot, reap in list(self._reaps.items()):
-            if reap.retry_ns is not None and now_ns >= reap.retry_ns:
+            if reap.retry_ns is not None and self.is_time(reap.retry_ns):
                 self._ask_to_reap(slot)
         self._reap_next()
         if epochs.obstacle(self) is not None:
@@ -202,7 +206,7 @@ class PageCollection(BackgroundTask):
             self._collect_by_key()
             return
         self._verify_next()
-        if (self._verified or self._unopened) and self._barriers.is_due(hurry=self.queue.is_crowded):
+        if (self._verified or self._unopened) and self.is_time(self._barriers.due_ns(hurry=self.queue.is_crowded)):
             pages = [*self._unopened, *(verified.page for verified in self._verified)]
             self._barriers.begin(max(page.newest for page in pages))
 
@@ -223,9 +227,11 @@ class PageCollection(BackgroundTask):
     # ---- the leader verifies
 
     def _verify_next(self) -> None:
-        ready, now_ns = self.queue.ready, self.runner.now_ns
+        ready = self.queue.ready
         rest_ns = by_key.REST_NS - self.runner.rest_ms * 1_000_000  # how much longer a record that was found must rest
-        while ready and self._verifying < WINDOW_PAGES and now_ns >= max(self._verify_ns, ready[0].found_ns + rest_ns):
+        while (
+            ready and self._verifying < WINDOW_PAGES and self.is_time(max(self._verify_ns, ready[0].found_ns + rest_ns))
+        ):
             page = ready.popleft()
             if not self.queue.is_current(page):
                 self.queue.release(page)

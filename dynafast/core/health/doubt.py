@@ -45,6 +45,8 @@ class Doubt(BackgroundTask):
             self._doubt()
         elif requested_ns >= self._doubted_ns:
             self._confirmed.add(peer)
+            if not self.runner.requests.certain_until_ns and self._is_confirmed():
+                self.tick_by(self.runner.now_ns)
 
     def linked(self, _peer: Peer) -> None:
         """See `Component`."""

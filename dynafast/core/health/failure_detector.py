@@ -14,6 +14,10 @@ acknowledge a write.
 A peer is *cut off* from when its silence has lasted too long until it responds again. It may be on the other side of a
 split, or frozen. A peer whose process has ended is not cut off, since its host closes and refuses connections at once.
 
+In a small cluster, a node sends its heartbeats in *rounds*, to all peers at once, and sleeps in between. Waking up
+costs more than a heartbeat. So idle nodes that are close to each other also fall into step, and wake up together. In a
+large cluster heartbeats are rarer, and do not come in such bursts.
+
 A suspected peer gets no requests of clients. Suspicion moves no seats, and other nodes are not told of it.
 """
 
@@ -24,7 +28,7 @@ from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
-from dynafast.core.cluster.heartbeats import look_period_ns, ping_period_ns
+from dynafast.core.cluster.heartbeats import LOOK_NS, PING_EACH_NS, PING_NS, look_period_ns, ping_period_ns
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.health.alarms import Alarms, told_sentences
 from dynafast.core.health.disk_space import space_from_wire, space_to_wire
@@ -45,6 +49,7 @@ PAUSE_NS = 350_000_000  # if this node had no tick for so long, it was paused it
 RESPONSE_MS = 10_000  # for a heartbeat
 
 assert LEASE_NS < PATIENCE_MIN_NS, "A frozen node must lose its leases before its peers write without it."
+assert 2 * PING_NS <= PATIENCE_MIN_NS, "A sleeping node must notice a late peer before it has to suspect it."
 assert PAUSE_NS < PATIENCE_MIN_NS, "A node must not blame its peers for a pause of its own."
 assert RESPONSE_MS * 1_000_000 > HOPELESS_NS, "A heartbeat must keep waiting until its silent connection is closed."
 
@@ -96,6 +101,8 @@ class FailureDetector(BackgroundTask):
         self._mute: set[bytes] = set()  # peers whose failure to respond to a hello was logged
         self._cut_off: set[bytes] = set()
         self._ticked_ns = 0
+        self._alert_until_ns = 0  # until when looks must be on time, because a peer is late
+        self._round_ns = 0  # when the next round is due
         self._stalled_since_ns = 0  # when this node first saw its unfinished sync; 0: no sync is unfinished
 
     def ops(self) -> Ops:
@@ -134,8 +141,36 @@ class FailureDetector(BackgroundTask):
         self._ticked_ns = now_ns
         if self._dialled:
             self._hang_up(now_ns)
-        if not self._queue or self._queue[0].look_ns > now_ns:
-            return
+        if now_ns >= self._round_ns:
+            self._begin_round(now_ns)
+        self.runner.agenda.tick_all_by(self._round_ns)
+        if self._queue and self._queue[0].look_ns <= now_ns:
+            self._look(now_ns)
+        if self._queue and now_ns < self._alert_until_ns:
+            self.tick_by(self._queue[0].look_ns)
+        elif not self._has_rounds():
+            self.tick_by(now_ns + look_period_ns(len(self._queue)))
+
+    def _has_rounds(self) -> bool:
+        return PING_EACH_NS * len(self._queue) <= PING_NS
+
+    def _begin_round(self, now_ns: int) -> None:
+        self._round_ns = now_ns + PING_NS
+        for watch in self._watches.values() if self._has_rounds() else ():
+            if not watch.waits and watch.peer.link is not None:
+                self._send(watch, now_ns)
+
+    def _fall_into_step(self, node: bytes) -> None:
+        """Begin the next round now if half of its wait is over, since a heartbeat of *node* has woken this node."""
+        now_ns = self.runner.now_ns
+        watch = self._watches.get(node)
+        is_close = watch is not None and watch.mean_ns < LOOK_NS
+        is_nearly_due = self._round_ns - now_ns <= PING_NS // 2
+        if is_close and is_nearly_due and self.runner.admission.is_idle and self._has_rounds():
+            self._round_ns = now_ns
+            self.runner.agenda.tick_all_by(now_ns)
+
+    def _look(self, now_ns: int) -> None:
         look_ns = look_period_ns(len(self._queue))
         ping_ns = ping_period_ns(len(self._queue))
         outliers = self.runner.component(HealthMonitor).outliers
@@ -146,21 +181,22 @@ class FailureDetector(BackgroundTask):
             watch.look_ns = now_ns + look_ns
             self._queue.append(watch)
             self._judge(watch, now_ns)
+            if watch.silence_ns(now_ns) >= PING_NS:
+                self._be_alert(watch)
             if watch.waits:
                 continue
             if watch.owes or now_ns - watch.sent_ns >= ping_ns or outliers.was_late(watch.peer.id):
                 self._send(watch, now_ns)
 
+    def _be_alert(self, watch: PeerWatch) -> None:
+        """Have the next look at a late peer come on time. Other looks can wait for the next round."""
+        self._alert_until_ns = max(self._alert_until_ns, watch.look_ns)
+        self.tick_by(watch.look_ns)
+
     def round_trip_ns(self, peer: Peer) -> int:
         """Return how long a heartbeat to *peer* usually takes; 0 if none has returned yet."""
         watch = self._watches.get(peer.id)
         return 0 if watch is None else watch.mean_ns
-
-    def ping_all(self) -> None:
-        """Send a heartbeat to every peer that owes no response, whether or not one is due."""
-        for watch in self._watches.values():
-            if not watch.waits and watch.peer.link is not None:
-                self._send(watch, self.runner.now_ns)
 
     def _hang_up(self, now_ns: int) -> None:
         """Close connections whose hello gets no response: a new one may get through where an old one is stuck."""
@@ -233,7 +269,12 @@ class FailureDetector(BackgroundTask):
             monitor.hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
             reached_hosts = monitor.hosts_reached_by(watch.peer)
             self.cluster.hear(watch.peer.id, Report(*usage, warnings, space, reached_hosts))
-            watch.peer.full = result.get("full", False)
+            if watch.peer.full != result.get("full", False):
+                watch.peer.full = not watch.peer.full
+                self.runner.agenda.note_event()
+            if monitor.outliers.was_late(watch.peer.id):
+                monitor.note_lateness()
+                self._be_alert(watch)
             self.runner.component(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.component(Doubt).hear(watch.peer, result, requested_ns)
             self.runner.component(HintReports).hear(watch.peer, result, requested_ns)
@@ -241,13 +282,14 @@ class FailureDetector(BackgroundTask):
                 self.runner.component(RegionLag).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
-        self.runner.call(watch.peer, messages.Ping(), RESPONSE_MS, done)
+        self.runner.call(watch.peer, messages.Ping(), RESPONSE_MS, done, routine=True)
 
     def _ping(self, connection: Connection, id: int, request: messages.Ping) -> None:
         """Respond to a heartbeat with the size of this node's store. Peers also get what their components need."""
         keys, size = self.cluster.store.usage()
         response: messages.Heartbeat = {"keys": keys, "bytes": size}
         if connection.role == "peer":
+            self._fall_into_step(connection.peer)
             if self._stalled_since_ns == 0 and self.runner.requests.sync_wanted:
                 self._stalled_since_ns = self.runner.now_ns
                 self.runner.after_sync(self._synced)

@@ -65,6 +65,7 @@ class HealthMonitor(BackgroundTask):
         self.redis_hosts: dict[str, str] = {}
         self._reports: dict[bytes, HealthReport] = {}
         self._check_ns = self._return_ns = 0
+        self._has_heard_late = False  # since the last verdicts
         self._faulty_since_ns: int | None = None
         self._relay_until_ns: int | None = None
 
@@ -133,10 +134,28 @@ class HealthMonitor(BackgroundTask):
     # ---- verdicts
 
     def tick(self, now_ns: int) -> None:
-        """Renew the verdicts."""
-        if now_ns < self._check_ns:
-            return
-        self._check_ns = now_ns + CHECK_NS
+        """Renew the verdicts. While anything is amiss, a failover may depend on them, so they must be on time."""
+        if now_ns >= self._check_ns:
+            self._check_ns = now_ns + CHECK_NS
+            self._has_heard_late = False
+            self._renew(now_ns)
+        if self._is_amiss():
+            self.tick_by(self._check_ns)
+
+    def _is_amiss(self) -> bool:
+        if self.stepped_down or self._faulty_since_ns is not None or self._has_heard_late or self.cluster.me.full:
+            return True
+        for peer in self.cluster.view.peers:  # noqa: SIM110 - called often, and a generator costs more
+            if peer.slow or not peer.usable:
+                return True
+        return False
+
+    def note_lateness(self) -> None:
+        """A peer has lately responded late to a heartbeat, which may change the next verdicts."""
+        self._has_heard_late = True
+        self.tick_by(self._check_ns)
+
+    def _renew(self, now_ns: int) -> None:
         cluster, members = self.cluster, self.cluster.members()
         connected = [entry for entry in members if cluster.peers[entry.id].link is not None]
         self._reports = {entry.id: self._reports[entry.id] for entry in connected if entry.id in self._reports}

@@ -50,6 +50,7 @@ class Silence(BackgroundTask):
         for peer in self.cluster.view.peers:
             if peer.owed_ns > peer.heard_ns >= peer.silent_ns and peer.usable and not peer.me:
                 self._check(peer, earlier.get(peer), now_ns)
+                self.tick_by(now_ns)
 
     def _check(self, peer: Peer, check: _Check | None, now_ns: int) -> None:
         late_ns = int(2 * (peer.latency_ns or self.runner.component(FailureDetector).round_trip_ns(peer)))

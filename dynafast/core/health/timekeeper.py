@@ -152,8 +152,12 @@ class Timekeeper(BackgroundTask):
         """Count the votes, log what has changed, and save the time."""
         # This is due as soon as the node begins to serve.
         self._follow_region()
-        if self._counted_ns and now_ns < self._counted_ns + VOTE_NS:
-            return
+        if not self._counted_ns or now_ns >= self._counted_ns + VOTE_NS:
+            self._vote(now_ns)
+        if not self._clock.verified or self._proposed_ns is not None:
+            self.tick_by(self._counted_ns + VOTE_NS)
+
+    def _vote(self, now_ns: int) -> None:
         self._check_gap()
         self._started_ns, self._counted_ns = self._started_ns or now_ns, now_ns
         self._count()

@@ -59,6 +59,7 @@ class Gossip(BackgroundTask):
         """Make the next exchanges quick, since there is news. News that arrives meanwhile shares the first one."""
         self._quick_left = QUICK_EXCHANGES
         self._next_exchange_ns = min(self._next_exchange_ns, self._exchange_ns + self._quick_period_ns)
+        self.tick_by(self._next_exchange_ns)
 
     def tick(self, now_ns: int) -> None:
         """Begin an exchange with a random peer if one is due."""
@@ -75,6 +76,8 @@ class Gossip(BackgroundTask):
                     self._exchange([peer])
                 else:
                     self._compare_hashes(peer)
+        if self._quick_left:
+            self.tick_by(self._next_exchange_ns)
 
     def receive(self, message: GossipMessage) -> GossipResponse:
         """Return the response to a peer's gossip message.
@@ -165,9 +168,8 @@ class Gossip(BackgroundTask):
                 self._exchange([peer])
 
         # Earlier releases take this for an empty delivery of entries. Their response lacks "same".
-        self.runner.call(
-            peer, messages.Gossip({"hash": self.cluster.membership.hash, "entries": []}), RESPONSE_MS, done
-        )
+        request = messages.Gossip({"hash": self.cluster.membership.hash, "entries": []})
+        self.runner.call(peer, request, RESPONSE_MS, done, routine=True)
 
     def _exchange(self, peers: list[Peer], then: Callable[[], None] = lambda: None) -> None:
         def heard(peer: Peer, result: GossipResponse | None, _error: DynafastError | None) -> None:

@@ -45,7 +45,7 @@ class JoinServer(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Remove replaced nodes of which this node has heard only after they were replaced."""
-        if not self._replaced or now_ns < self._next_ns:
+        if not self._replaced or not self.is_time(self._next_ns):
             return
         self._next_ns = now_ns + LOOK_NS
         entries = self.cluster.membership.entries

@@ -26,6 +26,11 @@ class Draining:
     def __init__(self) -> None:
         self._drains: dict[RespConnection, _Drain] = {}
 
+    @property
+    def is_active(self) -> bool:
+        """Whether any connection is being closed, so that its time limits need ticks."""
+        return bool(self._drains)
+
     def add(self, connection: RespConnection, now_ns: int) -> None:
         """Begin to close a connection, unless that has begun."""
         if connection not in self._drains:

@@ -67,6 +67,11 @@ class Failover:
             return setting == "resp" and health.reached_local_hosts >= max(facts.read_quorum, facts.write_quorum)
         return health.fault is not Fault.CLOCK_AHEAD
 
+    @property
+    def is_draining(self) -> bool:
+        """Whether any connection is being closed."""
+        return self._draining.is_active
+
     def tick(self, now_ns: int, connections: Collection[RespConnection]) -> None:
         """Close those of the open *connections* that should move. Their commands in flight still get replies."""
         self._draining.tick(now_ns)

@@ -97,6 +97,8 @@ class Redis:
         node = self._node
         node.started_ns = node.started_ns or now_ns
         node.failover.tick(now_ns, node.connections)
+        if node.failover.is_draining:
+            node.runner.agenda.note_event()
         if now_ns >= self._check_ns:
             self._check_ns = now_ns + CHECK_MS * 1_000_000
             self._turns.expire(now_ns)

@@ -104,6 +104,8 @@ class AntiEntropy(BackgroundTask):
         self._conversations.tick()
         while self._queue and not self._conversations.full:
             self._mend(*self._queue.pop())
+        if self._queue:
+            self.tick_by(now_ns)
         if now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS

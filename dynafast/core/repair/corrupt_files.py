@@ -62,7 +62,7 @@ class FileRepair(BackgroundTask):
         """Take the next step. Costs next to nothing while no file is corrupt."""
         self._conversations.tick()
         files, corrupt_partitions = self.cluster.store.corrupt_files, self.cluster.replica.corrupt_partitions
-        if not (files or corrupt_partitions or self._left) or now_ns < self._next_ns:
+        if not (files or corrupt_partitions or self._left) or not self.is_time(self._next_ns):
             return
         self._next_ns = now_ns + LOOK_NS
         self._follow(files)

@@ -59,7 +59,7 @@ class CorruptionRepair(BackgroundTask):
         self._conversations.tick()
         if self._lost:
             self._lost &= replica.corrupt_keys  # a repaired one may be corrupt again, and have intact copies by then
-        if not (replica.corrupt_keys or self.cluster.given) or now_ns < self._next_ns:
+        if not (replica.corrupt_keys or self.cluster.given) or not self.is_time(self._next_ns):
             return
         self._next_ns = now_ns + LOOK_NS
         # The repair of an atomic key begins a GC epoch, which voids the responses that other comparisons wait for.

@@ -63,11 +63,13 @@ class HintedHandoff(BackgroundTask):
     def tick(self, now_ns: int) -> None:
         """Advance the delivery to every target that has hints."""
         hinted = self.cluster.replica.hints.pending
-        if not hinted or now_ns < self._next_ns:
+        if not hinted or not self.is_time(self._next_ns):
             return
         self._next_ns = now_ns + LOOK_NS
         for target in sorted(hinted):
-            self._advance(self._deliveries.setdefault(target, Delivery(target)))
+            delivery = self._deliveries.setdefault(target, Delivery(target))
+            if not self._is_away(delivery) and (self._has_new_link(delivery) or self.is_time(delivery.next_ns)):
+                self._advance(delivery)
         if len(self._deliveries) > len(hinted):
             self._deliveries = {id: it for id, it in self._deliveries.items() if id in hinted or it.asked or it.queued}
 
@@ -102,12 +104,28 @@ class HintedHandoff(BackgroundTask):
             self._note(delivery, str(error), 1)
             delivery.next_ns = now_ns + self.runner.jitter(RETRY_NS)
 
-    def _continue(self, delivery: Delivery, now_ns: int) -> None:
+    def _is_away(self, delivery: Delivery) -> bool:
+        """Return whether the hints must wait for their target, and note why. Its return is an event."""
         entry = self.cluster.membership.entries.get(delivery.target)
         if entry is None:
             delivery.reason = "not known yet"  # entries are never forgotten, so the target is new: gossip will tell
-            return
+            return True
         if not entry.member:
+            return False
+        peer = self.cluster.peers[delivery.target]
+        if peer.link is not None and peer.usable:
+            return False
+        delivery.reason = "not responding" if peer.link is not None else "not connected"
+        return True
+
+    def _has_new_link(self, delivery: Delivery) -> bool:
+        is_member = self.cluster.membership.is_member(delivery.target)
+        return is_member and delivery.link is not self.cluster.peers[delivery.target].link
+
+    def _continue(self, delivery: Delivery, now_ns: int) -> None:
+        if self._is_away(delivery):
+            return
+        if not self.cluster.membership.is_member(delivery.target):
             delivery.reason = "no longer a member"
             if now_ns >= delivery.next_ns:
                 keys = self.cluster.replica.hints.keys(delivery.target, delivery.after, MESSAGE_RECORDS_MAX)
@@ -116,10 +134,7 @@ class HintedHandoff(BackgroundTask):
                 self._readdress(delivery, keys)
             return
         peer = self.cluster.peers[delivery.target]
-        if peer.link is None or not peer.usable:
-            delivery.reason = "not responding" if peer.link is not None else "not connected"
-            return
-        if delivery.link is not peer.link:
+        if self._has_new_link(delivery):
             delivery.link, delivery.after, delivery.all_sent = peer.link, b"", False
             delivery.next_ns = max(delivery.next_ns, now_ns + self.runner.jitter(RETRY_NS // 4))
         if now_ns < delivery.next_ns:

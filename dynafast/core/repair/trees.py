@@ -22,16 +22,15 @@ _SCRUB = b"scrub"  # in `Family.META`: the next partition to scrub
 class TreeBuilding(BackgroundTask):
     """Builds the trees that have no checkpoint: of partitions that are new on this node, and after an upgrade."""
 
-    urgent = True
-
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._chore = Chore(runner.admission, self._step)
         self._left = 0  # records that may be read until the next tick
 
-    def tick(self, _now_ns: int) -> None:
+    def tick(self, now_ns: int) -> None:
         """See `BackgroundTask`."""
         if self.cluster.replica.trees.build(0):  # only asks whether there is work
+            self.tick_by(now_ns)
             self._left = self.runner.build_count
             self._chore.run()
 
@@ -86,6 +85,7 @@ class Checkpoints(BackgroundTask):
             self._covers, self._next, self._keyless_ns = replica.trees.begin_checkpoint(), 0, now_ns
         self._next = replica.trees.checkpoint(self._next, self.trees_per_tick)
         if self._next is not None:
+            self.tick_by(now_ns)
             return
         covers = self._covers
         self.runner.after_sync(lambda: self._trim(covers))
@@ -101,8 +101,6 @@ class Scrub(BackgroundTask):
     Each partition has an equal slot of the week. The position is stored, so that the last partitions get their turn
     even if the node restarts often.
     """
-
-    urgent = True
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -123,6 +121,7 @@ class Scrub(BackgroundTask):
         if self._slot_began_ns is None:
             self._slot_began_ns = now_ns
         if now_ns >= self._slot_began_ns + self.slot_ns:
+            self.tick_by(now_ns)
             self._chore.run()
 
     def _step(self) -> None:

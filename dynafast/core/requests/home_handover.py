@@ -88,6 +88,7 @@ class Handover(BackgroundTask):
         if self._responses is not None and self._responses.awaited:
             _skip_unreachable(self._responses)
         if self._claims:
+            self.tick_by(now_ns)
             self._grant(_overdue(self._claims, now_ns))
             # A node that has just started may have no connection to the present home yet.
             if now_ns - self._started_ns >= PATIENCE_NS or all(peer.usable for peer in self.cluster.local_view.peers):

@@ -59,7 +59,7 @@ class Claim(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Forget the consents to claims that have ended."""
-        if not self._grants or now_ns < self._next_ns:
+        if not self._grants or not self.is_time(self._next_ns):
             return
         self._next_ns = now_ns + LOOK_NS
         over = [place for place, (claimant, k) in self._grants.items() if self._over(place, claimant, k)]

@@ -61,11 +61,13 @@ class Drop(BackgroundTask):
     def tick(self, now_ns: int) -> None:
         """Begin an attempt to drop the partitions that are due."""
         self._conversations.tick()
-        if not self._due or now_ns < self._next_ns or self._conversations.full:
+        if not self._due or not self.is_time(self._next_ns) or self._conversations.full:
             return
         self._next_ns = now_ns + LOOK_NS
         taking = self.runner.component(TransferReceiver)
         due: dict[int, list[Peer]] = {}
+        if later := [at_ns for at_ns, _ in self._due.values() if at_ns > now_ns]:
+            self.tick_by(min(later))
         waited = sorted((at_ns, partition) for partition, (at_ns, _) in self._due.items() if at_ns <= now_ns)
         free = [partition for _, partition in waited if partition not in self._busy and not taking.busy(partition)]
         for partition in free[: min(messages.ROOTS_MAX, GROUPS_MAX * self.cluster.handover_size)]:

@@ -121,11 +121,15 @@ class TransferReceiver(BackgroundTask):
         if not self._transfers:
             self._copying.progress = TransferProgress()
             return
-        if not self._scheduler.is_in_pass:
-            idle = [one for one in self._transfers.values() if one.queued is None and not one.busy]
-            self._scheduler.begin_pass(
-                self._seating.without_gathering([one for one in idle if one.retry_ns <= now_ns]), self._advance
-            )
+        if self._scheduler.is_in_pass:
+            self.tick_by(self._next_ns)
+            return
+        idle = [one for one in self._transfers.values() if one.queued is None and not one.busy]
+        is_working = len(idle) < len(self._transfers)
+        self.tick_by(self._next_ns if is_working else min(one.retry_ns for one in idle))
+        self._scheduler.begin_pass(
+            self._seating.without_gathering([one for one in idle if one.retry_ns <= now_ns]), self._advance
+        )
 
     def _advance(self, transfers: list[Transfer]) -> None:
         for transfer in [transfer for transfer in transfers if not self._is_wanted(transfer)]:

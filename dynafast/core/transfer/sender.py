@@ -39,7 +39,7 @@ LOOK_NS = 100_000_000
 REMIND_NS = 1_000_000_000
 RESPONSE_MS = 3_000
 
-assert HANDOVER_MAX <= min(messages.GIFTS_MAX, messages.CLAIMS_MAX), "A handover must fit into one message."
+assert min(messages.GIFTS_MAX, messages.CLAIMS_MAX) >= HANDOVER_MAX, "A handover must fit into one message."
 
 
 class TransferSender(BackgroundTask):
@@ -71,7 +71,7 @@ class TransferSender(BackgroundTask):
         if now_ns >= self._remind_ns:
             self._remind_ns = now_ns + REMIND_NS
             self._remind()
-        if self._arrived and now_ns >= self._next_ns:
+        if self._arrived and self.is_time(self._next_ns):
             self._next_ns = now_ns + LOOK_NS
             self._forgetting.run()
 

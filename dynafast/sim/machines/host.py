@@ -20,10 +20,10 @@ from dynafast.core.node import BUILD_COUNT, GAP_MS, Node
 from dynafast.core.repair.trees import Checkpoints, Scrub
 from dynafast.errors import PeerProtocolError, StoreError
 from dynafast.protocol import Status
-from dynafast.shell.sleeping import Sleep
 from dynafast.shell.stalling import CHECK_NS, stalled
 from dynafast.shell.sync_interval import SyncInterval
 from dynafast.shell.tick_loop import TickLoop
+from dynafast.shell.tick_schedule import TICK_NS, TickSchedule
 from dynafast.sim.checks.clocks import NEVER, ClockWatch, offset_of
 from dynafast.sim.checks.derived import check_derived, check_digests
 from dynafast.sim.checks.history import ViolationError
@@ -33,7 +33,6 @@ from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, US, World
 from dynafast.sim.options import Options
 from dynafast.storage.interface import Family
 
-TICK_NS = 40 * MS
 PIECE_KEYS = 2  # so that a leaf with a handful of keys is a large one
 SCAN_PARTITIONS = 2  # so that a scan of a small ring takes several pages
 PIECE_NS = 400_000  # a piece of background work seems to take up to so long
@@ -349,8 +348,7 @@ class Process:
         self._time = 0  # the node's timestamp at the last tick
         self._was_verified = False  # whether its clock was at some tick
         host.clocks.see(self)
-        self._sleep = Sleep(self.node)
-        self._may_wake = False  # whether the next tick is so far away that an event can bring it forward
+        self._schedule = TickSchedule(self.node)
         self._tick_after(self._rng.randrange(TICK_NS))
 
     def _trace(self, event: str, /, **fields: object) -> None:
@@ -453,7 +451,7 @@ class Process:
         if self._core.has_work and not self._in_gap:
             self._in_gap = True
             self._after(GAP_MS * MS, self._run_slice)
-        if self._may_wake:
+        if self._schedule.is_asleep:
             self._wake_if_needed()
 
     def _send(self, connection: Connection) -> None:
@@ -531,37 +529,47 @@ class Process:
 
     def _tick_after(self, delay_ns: int) -> None:
         """Set the time of the next tick. One that was set before no longer counts."""
-        self._tick_ns, self._may_wake = self.world.now + delay_ns, delay_ns > TICK_NS
+        self._tick_ns = self.world.now + delay_ns
         self._after(delay_ns, self._tick)
 
+    def wake(self) -> None:
+        """Treat what a scenario has done to the core from the outside as an event: send its output, and tick soon."""
+        self.node.runner.agenda.note_event()
+        if not self.paused:
+            self.at()
+            self.pump()
+
     def _wake_if_needed(self) -> None:
-        """End the sleep of an idle node by the same rules as a server."""
-        if self._sleep.is_disturbed:
-            self._tick_after(max(0, min(TICK_NS, self._tick_ns - self.world.now)))
-        elif self._sleep.may_tick_early:
-            self._tick_after(0)
+        """Bring the next tick forward if the events that the node has just handled need that."""
+        wait_ns = self._schedule.wait_ns()
+        if self.world.now + wait_ns < self._tick_ns:
+            self._tick_after(wait_ns)
 
     def _tick(self) -> None:
         if self.world.now < self._tick_ns:
             return
-        self._may_wake = False
         self.at()
-        self._sleep.before_tick()
+        is_full = self._schedule.begin_tick()
+        work = self.node.computations.take()
+        if work is not None:
+            work.done(work.run())
+        if not is_full:
+            self.node.tick_lightly()
+            self.pump()
+        elif self._tick_fully():
+            self._finish()
+            return
+        self._tick_after(self._schedule.end_tick())
+
+    def _tick_fully(self) -> bool:
+        """Return whether the node has stopped."""
         self._check_time()
         check_digests(self.place, self.disk, self.node.cluster.replica, self.disk.take_changed())
         if self.world.now >= self._next_check_ns:
             self._next_check_ns = self.world.now + CHECK_NS
             for connection in stalled(self._heard, self.world.now):
                 connection.give_up()
-        work = self.node.computations.take()
-        if work is not None:
-            work.done(work.run())
-        if self._tick_loop.tick(self.world.now):
-            self._finish()
-            return
-        self._tick_after(max(TICK_NS, self._sleep.after_tick()))
-        if self._sleep.is_asleep:
-            self.pump()  # its heartbeats
+        return self._tick_loop.tick(self.world.now)
 
     def _has_ended(self, why: str) -> None:
         self.host.ended = why
@@ -581,7 +589,9 @@ class Process:
             return
         if end is None:
             if self.alive:
-                self._tick_loop.dialler.failed(peer, self.world.now)
+                self.at()
+                self._tick_loop.dial_failed(peer, self.world.now)
+                self.pump()
             return
         self._tick_loop.dialler.connected(peer)
         if not self.alive or not end.open or peer not in self.node.wanted():
@@ -659,8 +669,7 @@ class Process:
             self.world.trace(f"stop {self.place}")
             self._stopped = then
             self._tick_loop.stop(self.world.now)
-            if self._may_wake:
-                self._tick_after(TICK_NS)
+            self._wake_if_needed()
 
     def _finish(self) -> None:
         """End the process of a node that has stopped, and close its store."""

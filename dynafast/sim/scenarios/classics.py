@@ -360,8 +360,11 @@ def seat_beside_a_removed_node(cluster: ScenarioCluster) -> None:
     cluster.leave(giver, at=heir)
     cluster.operate(taker, Op.WEIGHT, taker.name, 4)
     cluster.unite([taker], [giver])
-    cluster.wait(2)
-    if taker.node.cluster.membership.entries[gone.id].member:  # it has still not heard
+    state = taker.node.cluster
+    cluster.until(
+        lambda: state.view.own[PARTITION] or not state.membership.is_member(gone.id), "it gets a seat, or hears"
+    )
+    if state.membership.is_member(gone.id):
         cluster.put(taker, key, b"new", sloppy=False)
         cluster.get(heir, key, sloppy=False)
 

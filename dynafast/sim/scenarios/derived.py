@@ -14,10 +14,12 @@ from dynafast.core.gc.sweep import Sweep
 from dynafast.core.node import BUILD_COUNT
 from dynafast.core.repair.trees import Checkpoints, Scrub
 from dynafast.protocol import Op, partition_at
+from dynafast.shell.tick_schedule import TICK_NS
 from dynafast.sim.checks.derived import LEAVES
 from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import PIECE_KEYS, Host
+from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.cluster import KEY, SLOW, ScenarioCluster
 from dynafast.storage.interface import Family
 
@@ -40,9 +42,10 @@ def _checkpoint(cluster: ScenarioCluster, host: Host, *, ticks: int = 10) -> Non
     """Have a node begin a checkpoint of one tree per tick, and let some ticks pass."""
     task = host.node.runner.component(Checkpoints)
     task.journal_max, task.trees_per_tick = 0, 1
-    cluster.wait(0.04)
+    host.running.wake()
+    cluster.as_soon_as(lambda: task._next is not None, "the checkpoint begins")
     task.journal_max = 1 << 30
-    cluster.wait(0.04 * (ticks - 1))
+    cluster.wait(TICK_NS * (ticks - 1) / SECOND)
 
 
 def crash_inside_a_checkpoint(cluster: ScenarioCluster) -> None:

@@ -8,13 +8,13 @@ from dynafast._ext.data.record import REPLACED_MAX_COUNT
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
 from dynafast.sim.checks import judge
-from dynafast.sim.checks.availability import AvailabilityWatch
+from dynafast.sim.checks.availability import TIMEOUT_MS, AvailabilityWatch
 from dynafast.sim.checks.history import NOTHING, Kind, Shown
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import Owner
-from dynafast.sim.machines.world import SECOND
+from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.scenarios.after_faults import put_with_late_receipt
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, expect_outcome, shaped
 
@@ -162,11 +162,17 @@ def _acknowledge(cluster: ScenarioCluster, write: Write, response: list[Any]) ->
 
 @shaped(nodes=3, partitions=32, replicas=1, r=1, w=1)
 def relayed_probe_at_a_slow_disk(cluster: ScenarioCluster) -> None:
-    """A put is relayed to a replica whose fsync outlasts the timeout. Its outcome is then unknown."""
-    _, slow, down = cluster.hosts
+    """A put is relayed to a replica whose fsync outlasts the timeout. Its outcome is then unknown.
+
+    A tick of the relay comes late, so that it hears of the replica's timeout before it notices its own.
+    """
+    relay, slow, down = cluster.hosts
     cluster.take_down(down)
-    slow.slow = 3000
+    cluster.wait(1)  # nodes are probed only if they have the same entries
+    slow.slow = 5000  # even its quickest sync outlasts the timeout
+    cluster.world.after((TIMEOUT_MS - 150) * MS, relay.running._tick_after, 200 * MS)
     AvailabilityWatch(cluster.sim).probe()
+    cluster.wait(0.2)
 
 
 @shaped(nodes=3, w=3)

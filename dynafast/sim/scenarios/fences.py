@@ -42,6 +42,7 @@ def _hold(cluster: ScenarioCluster, *, held: bool = True) -> None:
         runner.component(Barriers)._is_leading = held
         for kind in (AntiEntropy, HintedHandoff, CorruptionRepair, Drop, TransferReceiver):
             vars(runner.component(kind))["_next_ns"] = NEVER_NS if held else 0
+        host.running.wake()
 
 
 class _Deletion:
@@ -79,6 +80,7 @@ class _Deletion:
     def fence(self, epoch: int | None = None) -> None:
         """Let the leader begin one barrier, and wait for what follows from it."""
         self.leader.node.runner.component(Barriers).begin(self.leader.node.coordinator.time if epoch is None else epoch)
+        self.leader.running.wake()
         self.stage.wait(0.15)
         _hold(self.stage)
 
@@ -91,6 +93,7 @@ class _Deletion:
         def arrive() -> None:
             peer = sender.node.cluster.peers[self.second.id]
             sender.node.runner.call(peer, request, 1000)
+            sender.running.wake()
             self.stage.wait(0.1)
 
         return arrive
@@ -145,6 +148,7 @@ def verified_after_the_fence(cluster: ScenarioCluster) -> None:
     cluster.wait(1.8)
     other.slow = 100  # so that its result can be held back
     other.node.runner.component(Barriers).begin(epoch := other.node.coordinator.time)
+    other.running.wake()
     cluster.as_soon_as(lambda: all(_replica(host).epoch == epoch for host in cluster.hosts), "all enter the fence")
     cluster.sim.network.clog(*(held := cluster.sim.network.between(other.name, deletion.leader.name)))
     arrive = deletion.delayed_frame(deletion.last)

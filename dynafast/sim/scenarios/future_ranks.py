@@ -2,10 +2,12 @@
 
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 from dynafast._ext.clock import from_ms
 from dynafast.client.calls import Call
 from dynafast.core.gc.backlog import Backlog
+from dynafast.core.gc.sweep import Sweep
 from dynafast.errors import WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import Shown
@@ -148,6 +150,10 @@ def _idle_client_behind_a_forgotten_rank(cluster: ScenarioCluster) -> Program:
 def stamp_below_a_rank_that_the_home_missed(cluster: ScenarioCluster) -> None:
     """A client's time lags behind an overwrite of which its coordinator has never heard. Its write survives."""
     _idle_client_behind_a_forgotten_rank(cluster).call(partial(Call.put, key=KEY, value=b"new", overwrite=True))
+    # The replica that remembers the overwrite gets the write before it can sweep that.
+    with patch.object(Sweep, "_read_pages", lambda *_: False):
+        cluster.start(*[host for host in cluster.hosts if not host.up])
+        cluster.wait(2)
     _expect_values(cluster, b"new")
 
 

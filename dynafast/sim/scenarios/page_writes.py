@@ -10,6 +10,7 @@ from dynafast.client.calls import Call
 from dynafast.client.calls.apply import State
 from dynafast.client.results import Version
 from dynafast.core.copies.apply import Applier, _Request
+from dynafast.core.health.monitor import RELAY_NS
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.faults.operators import told
@@ -86,12 +87,14 @@ def power_cut_within_a_page(pair: Pair) -> None:
 
 def page_at_a_replica_without_a_write(pair: Pair) -> None:
     """Each replica in turn has missed a write when a page arrives. The applied state replaces that write too."""
-    for host in pair.at(pair.target).hosts:
+    # The client chooses its coordinator at random, and the replica that responds first must be the one that lags.
+    for host in 4 * pair.at(pair.target).hosts:
         host.disk.full = True
         pair.write(pair.target, b"missed")
         host.disk.full = False
         pair.call(pair.target, restoring(KEY))
         pair.has(pair.target, [b"restored"])
+        pair.wait(RELAY_NS / SECOND + 1)  # until the node coordinates writes again
 
 
 def page_among_other_keys(pair: Pair) -> None:

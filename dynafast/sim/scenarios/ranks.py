@@ -3,22 +3,27 @@
 from collections import Counter
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.data.record import name_of
 from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call
+from dynafast.core.cluster.heartbeats import PING_NS
+from dynafast.core.health.failure_detector import FailureDetector
+from dynafast.core.health.monitor import HealthMonitor
 from dynafast.protocol import Op
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import NOTHING, Shown
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
-from dynafast.sim.machines.world import SECOND
+from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, expect_outcome, shaped
 from dynafast.sim.workloads.programs import Program, Script, Sleep
 
 AHEAD_MS = 5000
+RACES = 4  # since random delays decide whether the updates of one race meet
 PERIOD_NS = SECOND // 20
 
 
@@ -94,7 +99,7 @@ def refused_write_of_a_hot_key(cluster: ScenarioCluster) -> None:
 def overwrite_at_a_new_home_that_lags(cluster: ScenarioCluster) -> None:
     """The home dies, and its successor has missed an overwrite whose stamp is ahead. The next overwrite still wins."""
     home, successor, _ = _settled(cluster)
-    cluster.fill_disks(successor)
+    _fill_unnoticed(cluster, successor)
     _Sender(cluster, b"first", ahead_ms=AHEAD_MS, overwrite=True).expect(home, "ok")
     _kill_home(cluster, home)
     _Sender(cluster, b"second", overwrite=True).expect(successor, "late", "ok")
@@ -197,7 +202,10 @@ def overwrites_with_one_stamp(cluster: ScenarioCluster) -> None:
 def updates_through_every_node(cluster: ScenarioCluster) -> None:
     """Each node gets an update of one value at the same time. Exactly one succeeds."""
     home = _settled(cluster)[0]
-    _race(cluster, cluster.put(home, KEY, b"old", w=3), [*cluster.besides(home), home])
+    for _ in range(RACES):
+        seen = cluster.put(home, KEY, b"old at %d" % cluster.world.now, cluster.get(home, KEY), w=3)
+        _race(cluster, seen, [*cluster.besides(home), home])
+        cluster.wait(0.1)
 
 
 @shaped(nodes=3, latency_us=5000)
@@ -205,10 +213,10 @@ def updates_while_views_differ(cluster: ScenarioCluster) -> None:
     """A replica learns that the home is slow before the home does. Both get an update, and exactly one succeeds."""
     home, successor, _ = _settled(cluster)
     seen = cluster.put(home, KEY, b"old", w=3)
-    for _ in range(500):  # the verdict is renewed twice a second
-        successor.node.cluster.peers[home.id].slow = True
-        cluster.wait(0.001)
-    _race(cluster, seen, [successor, home])
+    with patch.object(successor.node.runner.component(HealthMonitor), "_count_votes", lambda _members: {home.id}):
+        cluster.until(lambda: successor.node.cluster.peers[home.id].slow, "the verdict is renewed")
+        cluster.wait(0.1)
+        _race(cluster, seen, [successor, home])
 
 
 @shaped(nodes=3)
@@ -216,7 +224,7 @@ def update_at_a_new_home_that_lags(cluster: ScenarioCluster) -> None:
     """The successor of the home has missed an update. It refuses a second update of the same value all the same."""
     home, successor, _ = _settled(cluster)
     seen = cluster.put(home, KEY, b"old", w=3)
-    cluster.fill_disks(successor)
+    _fill_unnoticed(cluster, successor)
     cluster.put(home, KEY, b"first", seen, only=True)
     _kill_home(cluster, home)
     _Sender(cluster, b"second", seen, only=True).expect(successor, "conflict")
@@ -283,6 +291,16 @@ def home_dies_under_a_relayed_write(cluster: ScenarioCluster) -> None:
         expect_outcome(cluster, b"%d" % delay_ms)
 
 
+def _fill_unnoticed(cluster: ScenarioCluster, host: Host) -> None:
+    """Fill a disk just after a round of heartbeats and verdicts, so that its node can still become a home."""
+    monitor, watches = host.node.runner.component(HealthMonitor), host.node.runner.component(FailureDetector)
+    cluster.as_soon_as(
+        lambda: min(monitor._check_ns, watches._round_ns) > host.node.runner.now_ns + PING_NS // 2, "a round is over"
+    )
+    cluster.wait(0.01)
+    cluster.fill_disks(host)
+
+
 def _kill_home(cluster: ScenarioCluster, home: Host) -> None:
     cluster.wait(0.01)
     cluster.kill(home)
@@ -291,7 +309,9 @@ def _kill_home(cluster: ScenarioCluster, home: Host) -> None:
 
 
 def _race(cluster: ScenarioCluster, seen: Shown, hosts: list[Host]) -> None:
-    updates = [_Sender(cluster, host.name.encode(), seen, only=True) for host in hosts]
+    updates = [
+        _Sender(cluster, b"%b at %d" % (host.name.encode(), cluster.world.now // MS), seen, only=True) for host in hosts
+    ]
     for update, host in zip(updates, hosts, strict=True):
         if host is hosts[-1]:
             cluster.wait(0.01)  # the others have read a quorum by then, but not written to it

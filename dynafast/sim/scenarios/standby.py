@@ -393,7 +393,7 @@ def mirror_dies_before_its_first_cursor(pair: Pair) -> None:
     """A mirror copies a key, and is killed before it has saved a cursor. The source deletes the key meanwhile."""
     pair.write(pair.source, b"value")
     process = MirrorProcess(pair.source, pair.target)
-    while not process.mirror.count:
+    while not any(pair.stores(host, KEY) for host in pair.target.hosts):
         pair.world.run(pair.world.now + 100 * US)
     process.kill()
     pair.expect(not pair.call(pair.target, Call.exchange_role)[0].cursor, "no cursor is saved")

@@ -44,6 +44,7 @@ class _Lease:
     def barrier(self) -> None:
         """Let the leader begin one barrier, and wait for what follows from it."""
         self.leader.node.runner.component(Barriers).begin(self.leader.node.coordinator.time)
+        self.leader.running.wake()
         self.cluster.wait(0.15)
         _hold(self.cluster)
 
