@@ -19,7 +19,7 @@ cdef class Proposer:
     cdef int64_t pruned_ns          # when idle logs were last dropped
     cdef int64_t two_phases_until_ns    # until when no change takes one trip, since this node's disk was slow
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1
-    cdef bint is_agreeing(self, bytes object_key) except -1
+    cdef bint is_changing(self, bytes object_key) except -1
     cdef bint leads(self, bytes object_key, Record own) except -1
     cdef bint allows_one_trip(self, Ballot ballot, Record own) except -1
     cdef bint follows(self, bytes object_key) except -1

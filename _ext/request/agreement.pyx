@@ -156,10 +156,14 @@ cdef class Proposer:
         request.awaited = agreement
         return agreement.advance() if agreement.step is None else 0
 
-    cdef bint is_agreeing(self, bytes object_key) except -1:
-        """Whether this node has an agreement about a key in flight."""
+    cdef bint is_changing(self, bytes object_key) except -1:
+        """Whether this node has an agreement about a key in flight, or has found the key busy in its last one."""
         cdef Agreement agreement = self.agreements.get(object_key)
-        return agreement is not None and agreement.step is not None
+        if agreement is None:
+            return False
+        if agreement.step is not None:
+            return True
+        return agreement.promise.status == HELD and _deserves_log(agreement.promise.register, self.table.clock.now())
 
     cdef bint leads(self, bytes object_key, Record own) except -1:
         """Whether this node's record *own* is from its last agreement, whose promise will serve the next change."""

@@ -31,7 +31,7 @@ cdef bint _begins_as_read(Proposer proposer, ChangeRequest request) except -1:
     cdef Register register
     cdef Record own
     cdef Local local
-    if request.change.unanswered or _always_writes(request.change) or proposer.is_agreeing(request.object_key):
+    if request.change.unanswered or proposer.is_changing(request.object_key) or _always_writes(request.change):
         return False
     try:
         own = table.peek(request.object_key, &local)
