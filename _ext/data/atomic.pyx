@@ -406,10 +406,10 @@ cdef uint64_t _covering_time(Register register) noexcept:
     """
     cdef const uint8_t *listed = register.listed
     cdef uint64_t time = max(register.version, register.forgotten)
-    cdef Py_ssize_t at
+    cdef Py_ssize_t i
     if injected("time-misses-outcomes"): return register.version
-    for at in range(0, PyBytes_GET_SIZE(register.listed), CHANGE_SIZE):
-        time = max(time, load_be(listed + at + 8, 8) & ~REFUSED)
+    for i in range(PyBytes_GET_SIZE(register.listed) // <Py_ssize_t>CHANGE_SIZE):
+        time = max(time, load_be(listed + i * CHANGE_SIZE + 8, 8) & ~REFUSED)
     return time
 
 
