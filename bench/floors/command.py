@@ -28,6 +28,7 @@ PARTS: Mapping[str, Callable[[Size, rocksdb.RecordCosts], Iterable[Count | Time]
     "gateway": counts.gateway,
     "light-load": counts.light_load,
     "replacement": counts.replacement,
+    "growth": counts.growth,
     "expiry": counts.expiry,
     "client": client.calls,
 }

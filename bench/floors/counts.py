@@ -12,7 +12,7 @@ from functools import partial
 
 from redis import Redis
 
-from bench.cost import counted
+from bench.cost import counted, seats
 from bench.dynamodb import load as dynamodb
 from bench.floors.rocksdb import RecordCosts
 from bench.floors.rows import Count, Size, Time
@@ -151,6 +151,17 @@ def replacement(size: Size, store: RecordCosts) -> Iterator[Count | Time]:
     yield Count("replacement: records read and written for each record", records, 2.6, floor=2)
     yield Count("replacement: fsyncs for each partition", work["fsyncs"] / size.partitions, 1.5)
     yield _background("a replaced record", work, size, store.read_in_order + store.write_in_batch)
+
+
+def growth(size: Size, _: RecordCosts) -> Iterator[Count]:
+    """Yield how the bytes that a change of the members writes grow with the partitions."""
+    few = seats.measure(size.partitions)
+    many = seats.measure(seats.FACTOR * size.partitions)
+    for change in seats.TARGETED:
+        ratio = many[change].written_bytes / few[change].written_bytes
+        yield Count(
+            f"{change}: growth of the bytes written, with {seats.FACTOR} times the partitions", ratio, seats.TARGET
+        )
 
 
 def expiry(size: Size, store: RecordCosts) -> Iterator[Count | Time]:
