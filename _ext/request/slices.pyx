@@ -25,6 +25,7 @@ from dynafast._ext.codec cimport (
     put_uint,
 )
 from dynafast._ext.data.atomic cimport is_atomic
+from dynafast._ext.data.reaping cimport has_atomic_value
 from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.keys cimport position_of
@@ -147,7 +148,8 @@ cdef Slice read_slice(RequestTable table, Span span):
                 found.last = found.keys[len(found.keys) - 1]
                 return found
             record = _load(table, key, stored)
-            live += record.expiry() > now
+            # The tombstone of an atomic item expires at its leader's time, which may be ahead of this node's.
+            live += record.expiry() > now and (not span.atomic or has_atomic_value(key, record))
             found.keys.append(key)
             found.records.append(record)
             found.size += PyBytes_GET_SIZE(key) - skipped + record.value_bytes()

@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 from xxhash import xxh3_64_intdigest
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import dumps
+from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.keys import item_key, position_of
 from dynafast.access import Level
 from dynafast.core.formats.stages import FormatStage
@@ -311,3 +313,16 @@ def test_a_node_that_has_missed_the_rounds_of_the_switch_follows_its_peers() -> 
     first.node.runner.component(FormatSwitch)._advance(FormatStage.ENABLED)
     cluster.pump(first)
     assert all(member.node.coordinator.enabled_format == ITEMS_FORMAT for member in cluster.members)
+
+
+def test_an_atomic_tombstone_from_a_clock_that_is_ahead_does_not_fill_a_page() -> None:
+    cluster = Cluster(3)
+    pipe = cluster.client(0)
+    assert code(write(pipe, b"k", b"b", atomic=True)) == "done"
+    key = ATOMIC_PREFIX + item_key(b"k", b"a")
+    ahead = cluster.members[0].node.coordinator.time + from_ms(1000)
+    for member in cluster.members:
+        member.node.cluster.replica.merge(
+            object_key(position_of(key), key), accepted_record(Register(version=ahead), 257)
+        )
+    assert [row[0] for row in next(pages(pipe, b"k", atomic=True, limit=1))] == [b"b"]
