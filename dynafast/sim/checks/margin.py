@@ -186,7 +186,9 @@ class MarginWatch:
             dots = dots_of(key, record)
             if not lacks(heir, key, dots) or self._is_garbage(key, record, now):
                 continue
-            if states(legacy.witness, key) is not None and not lacks(legacy.witness, key, dots, synced=False):
+            # The witness may have replaced the record by a tombstone since, which GC has taken from the heir first.
+            kept = states(legacy.witness, key, synced=False) or ()
+            if any(covers(context_of(one), dots) and not self._is_garbage(key, one, now) for one in kept):
                 detail = f"{heir.name} takes a seat of partition {partition} without the record of {key[8:]!r}"
                 history = self._sim.history_of(key[8:])
                 raise ViolationError("quorums-overlap", f"{detail} that {legacy.witness.name} had", history)
