@@ -4,7 +4,7 @@
 * `monitor`: decides which nodes are slow, and when this one steps down. `outliers` compares the peers for it.
 * `timekeeper`: keeps this node's time in step with the cluster.
 * `doubt`, `hint_reports`, `disk_space`: what heartbeats tell about hints and disks.
-* `region_lag`: how stale each region is. `arrivals` collects the evidence for it.
+* `region_lag`: how stale each region is. `arrivals` collects the evidence for it, and `takeovers` limits that.
 * `alarms`: the warnings of ``status``. `certificate`, `refusals` and `log_losses` report one problem each.
 * `readiness`, `availability`: whether this node is ready, and how many partitions have a quorum.
 """

@@ -50,13 +50,14 @@ class Arrivals:
     Attributes:
         members: the evidence of each member of that region.
         complete_ns: this node has all writes that the region had acknowledged by then.
+        vouched_ns: up to when repair has proved that.
     """
 
     def __init__(self) -> None:
         self.members: dict[Peer, Evidence] = {}
         self.complete_ns = NEVER_NS
+        self.vouched_ns = NEVER_NS
         self._started_ns: int | None = None  # of this node
-        self._vouched_ns = NEVER_NS  # up to when repair has vouched
         self._departed_ns = NEVER_NS  # when a member has last gone
         self._reachable: list[Peer] = []  # at the checkpoints
         self._checkpoints: deque[_Checkpoint] = deque()
@@ -75,14 +76,14 @@ class Arrivals:
     def take_over(self, emptied: "Arrivals", now_ns: int) -> None:
         """Vouch for a region that has lost its last member, since this one may have received some of its writes."""
         self.complete_ns = min(self.complete_ns, emptied.complete_ns)
-        self._vouched_ns = min(self._vouched_ns, emptied.complete_ns)
+        self.vouched_ns = min(self.vouched_ns, emptied.complete_ns)
         self._departed_ns = now_ns
 
     def update(self, write_quorum: int, now_ns: int) -> None:
         """Advance `complete_ns` as far as the evidence goes."""
         self._follow_repair(write_quorum, now_ns)
-        self.complete_ns = max(self.complete_ns, self._vouched_ns)
-        if self._started_ns is not None and self._vouched_ns >= max(self._started_ns, self._departed_ns):
+        self.complete_ns = max(self.complete_ns, self.vouched_ns)
+        if self._started_ns is not None and self.vouched_ns >= max(self._started_ns, self._departed_ns):
             self.complete_ns = max(self.complete_ns, self._sent_ns())
 
     def _lacks_a_member(self, peers: list[Peer]) -> bool:
@@ -98,7 +99,7 @@ class Arrivals:
             self._checkpoints.clear()
         hosts = {peer.host for peer in self.members}
         unreachable = {peer.host for peer in self.members if not peer.usable}
-        copies = 1 if self._vouched_ns < self._departed_ns else min(write_quorum, len(hosts))
+        copies = 1 if self.vouched_ns < self._departed_ns else min(write_quorum, len(hosts))
         if len(unreachable) >= copies:
             return
 
@@ -106,9 +107,9 @@ class Arrivals:
         evidence = [self.members[peer] for peer in reachable]
         repaired_ns = min(one.repaired_ns for one in evidence)
         while checkpoints and checkpoints[0].taken_ns <= repaired_ns:
-            self._vouched_ns = max(self._vouched_ns, checkpoints.popleft().acknowledged_ns)
+            self.vouched_ns = max(self.vouched_ns, checkpoints.popleft().acknowledged_ns)
 
         is_due = not checkpoints or now_ns >= checkpoints[-1].taken_ns + CHECKPOINT_NS
         drained_ns = min(one.drained_ns for one in evidence)
-        if is_due and drained_ns > self._vouched_ns and len(checkpoints) < CHECKPOINTS_MAX_COUNT:
+        if is_due and drained_ns > self.vouched_ns and len(checkpoints) < CHECKPOINTS_MAX_COUNT:
             checkpoints.append(_Checkpoint(now_ns, drained_ns))

@@ -11,6 +11,7 @@ A node's *lag* is the age of the latest moment up to which it has all writes tha
 A region's lag is the largest among its nodes, apart from unreachable ones whose keys all have another replica. It is an
 upper bound: heartbeats alone keep it near half a second. Each node saves what it knows of all regions, so that a
 restart does not reset their lag, and a new node begins with what its peers know.
+Module `takeovers` covers seats that move.
 """
 
 from collections.abc import Callable
@@ -20,8 +21,10 @@ from dynafast._ext.codec import dumps, loads
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.entries import Entry
+from dynafast.core.cluster.heartbeats import ping_period_ns
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.arrivals import NEVER_NS, Arrivals, Evidence
+from dynafast.core.health.takeovers import Takeovers
 from dynafast.messages import Heartbeat
 from dynafast.protocol import Status, is_uint
 from dynafast.storage.interface import Batch, Family
@@ -29,6 +32,7 @@ from dynafast.storage.interface import Batch, Family
 MS = 1_000_000
 LOOK_NS = 1_000 * MS  # between two updates of what is remembered
 SAVE_NS = 60_000 * MS  # between two saves
+HEALTHY_LAG_PINGS = 10  # a node that is up to date reports a lag of fewer heartbeats than this
 
 _LAGS = b"regions.lags"  # the key of `_Saved` in the family META
 
@@ -57,6 +61,8 @@ class RegionLag(BackgroundTask):
         self._arrivals = {region: Arrivals() for region in range(len(cluster.facts.regions))}
         self._arrivals.pop(cluster.region, None)
         self._told_ns: dict[Peer, int] = {}  # peer -> up to when it has all remote writes, as it last said
+        self._holders: list[tuple[Peer, ...]] = []  # of each partition, before the next change
+        self._takeovers = Takeovers(self._claimed_ns)
         self._known_ns = [NEVER_NS] * len(cluster.facts.regions)  # up to when each region has all writes
         saved = cluster.store.read(Family.META, _LAGS) if cluster.facts.regions else None
         self._saved = None if saved is None else _Saved(*loads(saved))  # by an earlier start
@@ -66,13 +72,14 @@ class RegionLag(BackgroundTask):
         """Note when this node has started, and remember the lag of each region."""
         if not self._started_ns:
             self._started_ns = self._saved_ns = now_ns
+            self._holders = list(self.cluster.view.holders)
             self.changed(set())
         if self._saved is not None:
             self._date_save(self._saved, now_ns)
         if self.cluster.facts.regions and self.cluster.clock.verified and now_ns >= self._next_look_ns:
             self._remember(now_ns)
 
-    def changed(self, _partitions: set[int]) -> None:
+    def changed(self, partitions: set[int]) -> None:
         """See `Component`."""
         if not self._started_ns:
             return
@@ -82,12 +89,14 @@ class RegionLag(BackgroundTask):
                 for other in self._arrivals.values():
                     other.take_over(arrivals, self.runner.now_ns)
             arrivals.set_members(peers, self.runner.now_ns)
+        if self.cluster.facts.regions:
+            self._note_takeovers(partitions)
 
     # ---- what peers exchange
 
     def report(self, to: Peer) -> dict[str, object]:
         """Return what the response to a heartbeat tells the peer *to*. Each value is an age in milliseconds."""
-        times: dict[str, int | None] = {"lag": self._complete_ns()}
+        times: dict[str, int | None] = {"lag": self._reported_ns()}
         if to.remote:
             times["sent"] = None if self._has_hints(to) else self.runner.progress.flows[to.id].echoed_ns or None
             times["missed"] = self._missed_ns(to)
@@ -106,6 +115,7 @@ class RegionLag(BackgroundTask):
             self._told_ns[peer] = requested_ns - ages["lag"]
         else:
             self._told_ns.pop(peer, None)
+        self._takeovers.close(peer, requested_ns - self._healthy_lag_ns())  # its report includes the older ones
         if not self._is_informed() and self._started_ns:
             self._inherit(report.get("regions"), requested_ns)
         for arrivals in self._arrivals.values():
@@ -114,6 +124,7 @@ class RegionLag(BackgroundTask):
                     evidence.drained_ns = requested_ns
                 self._take_ages(peer, evidence, ages, requested_ns)
                 arrivals.update(self.cluster.facts.write_quorum, self.runner.now_ns)
+        self._close_own_takeovers(self.runner.now_ns)
 
     def _take_ages(self, peer: Peer, evidence: Evidence, ages: dict[str, int], requested_ns: int) -> None:
         if "missed" not in ages:
@@ -156,6 +167,44 @@ class RegionLag(BackgroundTask):
     def _missed_ns(self, peer: Peer) -> int:
         return max(peer.missed_ns, self._started_ns)
 
+    # ---- seats that move
+
+    def _note_takeovers(self, partitions: set[int]) -> None:
+        holders = self.cluster.view.holders
+        for partition in partitions:
+            former, present = set(self._holders[partition]), set(holders[partition])
+            self._holders[partition] = holders[partition]
+            for taker in present - former:
+                self._takeovers.add(taker, self._witnesses(taker, former, present), self.runner.now_ns)
+        self._takeovers.keep_only(self.cluster.view.peers)
+
+    def _witnesses(self, taker: Peer, former: set[Peer], present: set[Peer]) -> frozenset[Peer]:
+        """Return the *former* holders of a partition whose lag shows what the region of *taker* has of it.
+
+        A giver that lags is not among them, since it can catch up without the partition.
+        """
+        local = {peer for peer in former if self._region_of(peer.id) == self._region_of(taker.id)}
+        current = {peer for peer in local or former if self._is_recent(self._claimed_ns(peer))}
+        return frozenset(current | (local & present))
+
+    def _close_own_takeovers(self, now_ns: int) -> None:
+        """Forget those that repair has covered. A peer compares a partition only once it has heard of the takeover."""
+        vouched = [arrivals.vouched_ns for arrivals in self._arrivals.values() if arrivals.members]
+        self._takeovers.close(self.cluster.me, min(vouched, default=now_ns) - self._healthy_lag_ns())
+
+    def _reported_ns(self) -> int:
+        """Return up to when this node tells its peers that it has the writes of all other regions."""
+        limit_ns = self._takeovers.limit_ns(self.cluster.me, self.runner.now_ns)
+        if self._is_recent(limit_ns):
+            return self._complete_ns()
+        return min(self._complete_ns(), max(limit_ns, self._remembered_ns(self.cluster.region)))
+
+    def _is_recent(self, time_ns: int) -> bool:
+        return time_ns >= self.runner.now_ns - self._healthy_lag_ns()
+
+    def _healthy_lag_ns(self) -> int:
+        return HEALTHY_LAG_PINGS * ping_period_ns(len(self.cluster.view.peers))
+
     # ---- the lag
 
     def metrics(self) -> dict[str, object]:
@@ -195,6 +244,9 @@ class RegionLag(BackgroundTask):
         return max(min(times, default=NEVER_NS), self._remembered_ns(region))
 
     def _node_complete_ns(self, peer: Peer) -> int:
+        return min(self._claimed_ns(peer), self._takeovers.limit_ns(peer, self.runner.now_ns))
+
+    def _claimed_ns(self, peer: Peer) -> int:
         return self._complete_ns() if peer.me else self._told_ns.get(peer, NEVER_NS)
 
     def _without(self, reached: set[Peer], region: int) -> list[set[Peer]]:

@@ -65,6 +65,9 @@ BUGS = {
     "lag-takes-silence-for-zero": Bug(
         "node-restarts-before-its-first-save", UNDERSTATED, around(RegionLag, "_inherit", _as_if_mixed)
     ),
+    "lag-ignores-takeovers": Bug(
+        "stale-replica-gives-its-seat-away", UNDERSTATED, instead(RegionLag, "_note_takeovers", lambda *_: None)
+    ),
     "lag-skips-only-replica": Bug(
         "only-stale-replica-is-out-of-reach",
         UNDERSTATED,

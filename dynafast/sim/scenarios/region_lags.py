@@ -164,6 +164,22 @@ def only_replica_is_cut_off_beside_a_leaving_host(cluster: ScenarioCluster) -> N
     departure.drain_redis = drain_redis
 
 
+@shaped(nodes=4, regions=2, replicas=1, r=1, w=1, distance_ms=40)
+def stale_replica_gives_its_seat_away(cluster: ScenarioCluster) -> None:
+    """The west's only replica of a key misses a write and leaves. Its heir is up to date, apart from that key."""
+    east, (stale, heir) = _begin(cluster)
+    cluster.cut_off([stale], east[:1])
+    cluster.put(east[0], KEY, b"ada")
+    cluster.wait(10)
+    cluster.leave(stale, at=east[1])
+    cluster.as_soon_as(lambda: bool(heir.node.cluster.view.own[cluster.partition(KEY)]), "the heir has the seat")
+    cluster.fill_disks(heir)
+    cluster.wait(10)
+    cluster.expect(not cluster.stores(heir, KEY), "the write is still on its way")
+    cluster.heal()
+    _expect_small_lag(cluster, heir)
+
+
 @shaped(nodes=2, regions=3, replicas=1, r=1, w=1, distance_ms=40)
 def region_opens_beside_a_stale_region(cluster: ScenarioCluster) -> None:
     """The south is opened during a cut. It copies from the east, so it lacks what the east lacks."""
