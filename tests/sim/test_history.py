@@ -5,8 +5,9 @@ from functools import partial
 import pytest
 
 from dynafast.sim.checks import judge
-from dynafast.sim.checks.history import NOTHING, ViolationError
+from dynafast.sim.checks.history import NOTHING, Kind, ViolationError
 from dynafast.sim.checks.invariants import merged_record
+from dynafast.sim.faults.clock_faults import YEAR_MS
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 
 
@@ -57,6 +58,29 @@ def test_an_expiry_that_a_touch_has_replaced_excuses_nothing(stage):
     assert_loss_is_noticed(stage)
     stage.wait(3)
     judge.check_final(stage.history(KEY), None)
+
+
+def drop_an_element_after_a_leap(stage, *, wrong_clocks, ttl):
+    """Write a set, put some clocks a year ahead, and replace the set by one without its element."""
+    history, host = stage.history(KEY), stage.hosts[0]
+    history.kind = Kind.SET
+    stage.put(host, KEY, b"1", ttl=ttl, w=3)
+    for wrong in stage.hosts[:wrong_clocks]:
+        wrong.set_clock(YEAR_MS)
+    stage.wait(15)
+    stage.put(host, KEY, b"2", stage.get(host, KEY), w=3)
+    judge.check_final(history, merged_record(stage.sim, KEY))
+
+
+def test_the_elements_of_a_set_expire_with_it_if_most_clocks_leap(stage):
+    drop_an_element_after_a_leap(stage, wrong_clocks=2, ttl=YEAR_MS // 2)
+    assert stage.outcome(KEY) == [b"2"]
+
+
+@pytest.mark.parametrize(("wrong_clocks", "ttl"), [(1, YEAR_MS // 2), (2, 2 * YEAR_MS)])
+def test_a_leap_that_expires_nothing_excuses_no_lost_element(stage, wrong_clocks, ttl):
+    with pytest.raises(ViolationError, match="an element of acknowledged w0 is gone"):
+        drop_an_element_after_a_leap(stage, wrong_clocks=wrong_clocks, ttl=ttl)
 
 
 def begin_a_touch_that_a_read_misses(stage):

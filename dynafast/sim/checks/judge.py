@@ -285,12 +285,13 @@ def _check_newest(history: KeyHistory, due: int, shown: list[Write], now_ns: int
 
 
 def _check_set(history: KeyHistory, record: Record) -> None:
-    """Check that the union of all values has every acknowledged element."""
+    """Check that the union of all values has every acknowledged element, unless a value that had it has expired."""
     elements = 0
     for *_, value in record.versions:
         elements |= int(value or b"0", 16)
     for write in history.writes:
-        if write.acked_ns and write.value is not None and int(write.value, 16) & ~elements:
+        is_incomplete = write.acked_ns and write.value is not None and int(write.value, 16) & ~elements
+        if is_incomplete and unexcused(write.bit, excuses.for_expiry(history, history.now)):
             raise ViolationError("no-write-lost", f"an element of acknowledged w{write.index} is gone", history)
 
 

@@ -38,7 +38,7 @@ ABANDONED = 0.5  # share of the atomic strings whose last value has a TTL, so th
 FAILED_PAUSE_NS = 200 * MS  # the longest pause after a verb that failed
 BRIEF_S = (None, 1, 3, 8, 8)  # times to live in runs in which values end
 EXPIRING = 4  # in other runs, every fourth write of a key has a time to live,
-LONG_S = 30 * 24 * 3600  # which ends long after the run, so that the ends of all its copies can be compared
+LONG_S = 30 * 24 * 3600  # which only a leap of the time ends, so that the ends of its copies can be compared
 SESSION_S = (1, 3, 8, LONG_S, LONG_S, LONG_S)
 
 _T = TypeVar("_T")
