@@ -114,6 +114,7 @@ def test_one_fence_serves_all_leaders():
         host.node.runner.component(barrier.Barriers)._is_leading = True
     stage.wait(3)
     stage.hosts[0].node.runner.component(barrier.Barriers).begin(0)
+    stage.hosts[0].running.wake()
     stage.wait(0.19)
     assert [host.disk.usage()[0] for host in stage.hosts] == [0, 0, 0]
 

@@ -144,7 +144,7 @@ def stay_in_the_epoch(_enter, cluster, epoch, view):
         (change, "propose-before-sync", "promise-is-synced: .* proposes a change"),
         (propose_without_a_seat, "propose-without-seat", "quorums-overlap: .* a leader without a seat"),
         (change_without_responses, "retract-unrefused-proposal", "refused-is-nothing: .* responds unavailable"),
-        (scenario("hints-wait-for-their-replicas"), "drop-hint", "copies-kept"),
+        (scenario("write-while-a-hint-is-delivered"), "blind-hint-ack", "copies-kept: .* gives up its record"),
         (scenario("hint-delivered-long-after-a-deletion"), "reap-targets-only", "collected-safely: .* an older value"),
         (expire, "expire-as-if-alone", "quorums-overlap: .* only 1 seats have promised"),
         (scenario("first-attempt-that-arrives-after-gc"), "time-misses-outcomes", "collected-safely: .* record's time"),

@@ -13,7 +13,7 @@ from dynafast.sim.run import simulate
 
 def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
     options = {"nodes": 3, "ops": 300, "faults": frozenset({"kill", "pause", "partition"}), "workloads": WORKLOADS}
-    result = simulate(3, **options)
+    result = simulate(5, **options)
     assert result.violation is None
     assert result.faults.keys() & options["faults"]
     assert result.outcomes["feed change"] > 10
@@ -22,7 +22,7 @@ def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
     assert result.outcomes["backup ok"] > 1
     assert result.outcomes["put ok"] > 10
     assert result.outcomes["write ok"]
-    assert simulate(3, **options).digest == result.digest
+    assert simulate(5, **options).digest == result.digest
 
 
 @pytest.mark.parametrize(

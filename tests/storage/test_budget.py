@@ -95,13 +95,13 @@ def test_indexes_are_partitioned_once_they_outgrow_the_block_cache(
     store = RocksStore(tmp_path)
     store.budget = Budget(total, 0)
     for number in range(15_000):
-        store.put(b"%08d" % number, b"value")
+        store.put(b"%09d" % number, b"value")
     store.tick()
     store._objects.flush()
     assert (
         "index partitions" in str(store._objects.property_value("rocksdb.aggregated-table-properties"))
     ) == partitioned
-    assert store.peek(b"%08d" % 7) == b"value"
+    assert store.peek(b"%09d" % 7) == b"value"
     store.close()
 
 

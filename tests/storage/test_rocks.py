@@ -495,13 +495,13 @@ def test_damage_is_told_for_each_of_many(tmp_path: Path) -> None:
     assert isinstance(found[0], CorruptRecordError)
     assert found[1:] == [b"value", None]
     for i in range(2000):
-        store.put(b"%08d" % i, os.urandom(100))
+        store.put(b"%09d" % i, os.urandom(100))
     store.close()
     store = RocksStore(tmp_path)
     store.close()
     flip_byte(max(files(tmp_path, ".sst"), key=lambda path: path.stat().st_size), 20_000)
     store = RocksStore(tmp_path)
-    keys = [b"%08d" % i for i in range(0, 2000, 50)]
+    keys = [b"%09d" % i for i in range(0, 2000, 50)]
     found = store.get_many(keys)
     bad = [key for key, value in zip(keys, found, strict=True) if isinstance(value, CorruptRecordError)]
     assert 0 < len(bad) < len(keys)
