@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from dynafast._ext.client.link import State
 from dynafast._ext.codec import frame
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
@@ -15,6 +16,7 @@ from dynafast.sim.machines.world import World
 from dynafast.sim.profiles import PROFILES
 from dynafast.sim.run import simulate
 from dynafast.sim.scenarios.cluster import ScenarioCluster
+from dynafast.sim.workloads.programs import Program
 from tests.sim.seeds import seeds_that_draw
 
 KEY = b"key"
@@ -171,3 +173,19 @@ def test_machine_whose_disk_is_full_does_not_start() -> None:
     assert not host.start()
     host.disk.full = False
     assert host.start()
+
+
+def test_a_block_stays_with_a_machine_that_changes_its_address() -> None:
+    stage = ScenarioCluster(nodes=3)
+    stage.sim.set_up()
+    near, far = stage.hosts[:2]
+    stage.kill(near, far)
+    near.swap_addresses(far)
+    stage.start(near, far)
+    stage.settle()
+    program = Program(stage.sim, "client")
+    stage.sim.network.block(program.place, far.name)
+    links = [program.core.link(host.address) for host in (near, far)]
+    program.spawn(program.calling(lambda call: call.status(at=near.address)))
+    stage.wait(1)
+    assert [link.state for link in links] == [State.OPEN, State.OPENING]

@@ -83,6 +83,10 @@ class Network(Wires):
 
     # ---- wires
 
+    def place_of(self, address: str) -> str:
+        """Return the name of the machine that has *address*. One that no machine has leads to its host part."""
+        return self.directory[address].name if address in self.directory else address.partition(":")[0]
+
     def listener(self, address: str) -> Owner | None:
         """Return the process that accepts connections at *address*, or None."""
         return self.directory[address].process if address in self.directory else None

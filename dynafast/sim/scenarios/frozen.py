@@ -23,7 +23,7 @@ class _Hedger(Program):
         """Hold the hedge up on its way."""
         if request.repeat and not self.has_hedged:
             self.has_hedged = True
-            self._sim.network.block(self.place, address.partition(":")[0])
+            self._sim.network.block(self.place, self._sim.network.place_of(address))
 
 
 @shaped(nodes=3, distance_ms=0)

@@ -209,7 +209,8 @@ class Program(Owner):
                     self._open(effect.link)
 
     def _open(self, link: Link) -> None:
-        network, place = self._sim.network, link.address.partition(":")[0]
+        network = self._sim.network
+        place = network.place_of(link.address)
         network.connect(self, place, partial(network.listener, link.address), partial(self._opened, link))
 
     def _opened(self, link: Link, end: End | None) -> None:
