@@ -47,6 +47,7 @@ class User:
         self._gateway = self._new_gateway()
         self._task: Outcome | None = None
         self._kind, self._request = self._draw()
+        self._idle_ns = sim.idle_ns  # when the last copy was sent
         self._resends = 0
         sim.world.after(0, self._send)
 
@@ -105,6 +106,10 @@ class User:
     def _send(self) -> None:
         if not self._gateway.alive:
             self._gateway = self._new_gateway()
+        # No SDK resends after hours, and the guarantees cover a resend for ten minutes at most.
+        if self._resends and self._idle_ns != self._sim.idle_ns:
+            self._next_request()
+        self._idle_ns = self._sim.idle_ns
         if self._sim.may_continue():
             operation = self._request(self._gateway.context())
             self._task = self._gateway.start(operation, partial(self._ended, self._gateway))
@@ -125,10 +130,13 @@ class User:
         if outcome != "ok" and isinstance(self._request, Resendable) and self._resends < RESENDS_MAX_COUNT:
             self._resends += 1
         else:
-            self._resends = 0
-            self._kind, self._request = self._draw()
+            self._next_request()
         pause_ms = self._random.expovariate(1.0) * self._sim.options.habits.think_ms
         self._sim.world.after(int(pause_ms * MS) + 1, self._send)
+
+    def _next_request(self) -> None:
+        self._resends = 0
+        self._kind, self._request = self._draw()
 
 
 def run(sim: Simulation) -> Phases:
