@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from dynafast._ext.request.view import Peer
 
-NEVER_NS = -(1 << 62)
+LONG_AGO_NS = -(1 << 62)
 CHECKPOINT_NS = 500_000_000  # between two checkpoints
 CHECKPOINTS_MAX_COUNT = 64
 
@@ -32,9 +32,9 @@ class Evidence:
         drained_ns: when the peer last held no hints for the reachable replicas of its region.
     """
 
-    sent_ns: int = NEVER_NS
-    repaired_ns: int = NEVER_NS
-    drained_ns: int = NEVER_NS
+    sent_ns: int = LONG_AGO_NS
+    repaired_ns: int = LONG_AGO_NS
+    drained_ns: int = LONG_AGO_NS
 
 
 class _Checkpoint(NamedTuple):
@@ -55,10 +55,10 @@ class Arrivals:
 
     def __init__(self) -> None:
         self.members: dict[Peer, Evidence] = {}
-        self.complete_ns = NEVER_NS
-        self.vouched_ns = NEVER_NS
+        self.complete_ns = LONG_AGO_NS
+        self.vouched_ns = LONG_AGO_NS
         self._started_ns: int | None = None  # of this node
-        self._departed_ns = NEVER_NS  # when a member has last gone
+        self._departed_ns = LONG_AGO_NS  # when a member has last gone
         self._reachable: list[Peer] = []  # at the checkpoints
         self._checkpoints: deque[_Checkpoint] = deque()
 

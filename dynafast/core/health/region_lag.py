@@ -23,7 +23,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.heartbeats import ping_period_ns
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.health.arrivals import NEVER_NS, Arrivals, Evidence
+from dynafast.core.health.arrivals import LONG_AGO_NS, Arrivals, Evidence
 from dynafast.core.health.takeovers import Takeovers
 from dynafast.messages import Heartbeat
 from dynafast.protocol import Status, is_uint
@@ -63,7 +63,7 @@ class RegionLag(BackgroundTask):
         self._told_ns: dict[Peer, int] = {}  # peer -> up to when it has all remote writes, as it last said
         self._holders: list[tuple[Peer, ...]] = []  # of each partition, before the next change
         self._takeovers = Takeovers(self._claimed_ns)
-        self._known_ns = [NEVER_NS] * len(cluster.facts.regions)  # up to when each region has all writes
+        self._known_ns = [LONG_AGO_NS] * len(cluster.facts.regions)  # up to when each region has all writes
         saved = cluster.store.read(Family.META, _LAGS) if cluster.facts.regions else None
         self._saved = None if saved is None else _Saved(*loads(saved))  # by an earlier start
         self._saved_ns = 0  # when that was
@@ -241,13 +241,13 @@ class RegionLag(BackgroundTask):
         reached = {peer for peer in peers if peer.usable}
         times = [self._node_complete_ns(peer) for peer in reached]
         times += [max(map(self._node_complete_ns, replicas)) for replicas in self._without(reached, region)]
-        return max(min(times, default=NEVER_NS), self._remembered_ns(region))
+        return max(min(times, default=LONG_AGO_NS), self._remembered_ns(region))
 
     def _node_complete_ns(self, peer: Peer) -> int:
         return min(self._claimed_ns(peer), self._takeovers.limit_ns(peer, self.runner.now_ns))
 
     def _claimed_ns(self, peer: Peer) -> int:
-        return self._complete_ns() if peer.me else self._told_ns.get(peer, NEVER_NS)
+        return self._complete_ns() if peer.me else self._told_ns.get(peer, LONG_AGO_NS)
 
     def _without(self, reached: set[Peer], region: int) -> list[set[Peer]]:
         """Return a region's replicas of each partition for which none of the *reached* nodes can speak."""
@@ -272,7 +272,7 @@ class RegionLag(BackgroundTask):
     def _remember(self, now_ns: int) -> None:
         self._next_look_ns = now_ns + LOOK_NS
         self._known_ns = [self._region_complete_ns(region) for region in range(len(self._known_ns))]
-        if now_ns >= self._next_save_ns and NEVER_NS not in self._known_ns:
+        if now_ns >= self._next_save_ns and LONG_AGO_NS not in self._known_ns:
             self._next_save_ns = now_ns + SAVE_NS
             self._save([(now_ns - ns) // MS for ns in self._known_ns])
 
@@ -286,7 +286,7 @@ class RegionLag(BackgroundTask):
     def _inherit(self, ages_ms: object, requested_ns: int) -> None:
         """Begin with what a peer knows of each region. It says so once it sees that this node has no lag to report."""
         if isinstance(ages_ms, list) and len(ages_ms) == len(self._known_ns):
-            told_ns = [requested_ns - age * MS if is_uint(age) else NEVER_NS for age in ages_ms]
+            told_ns = [requested_ns - age * MS if is_uint(age) else LONG_AGO_NS for age in ages_ms]
             self._known_ns = list(map(max, self._known_ns, told_ns))
         elif self.cluster.is_mixed:
             # Release 0.4.0 never says it, and counts from its start.
@@ -309,7 +309,7 @@ class RegionLag(BackgroundTask):
 
     def _is_informed(self) -> bool:
         """Whether this node has a bound for the lag of every region. A new one has none."""
-        return self._saved is not None or NEVER_NS not in self._known_ns
+        return self._saved is not None or LONG_AGO_NS not in self._known_ns
 
     def _age_ms(self, time_ns: int | None) -> int | None:
-        return None if time_ns is None or time_ns == NEVER_NS else max(0, self.runner.now_ns - time_ns) // MS
+        return None if time_ns is None or time_ns == LONG_AGO_NS else max(0, self.runner.now_ns - time_ns) // MS

@@ -11,7 +11,7 @@ taker includes it in its own reports only if the witnesses lag. Otherwise two ta
 from collections.abc import Callable, Collection
 
 from dynafast._ext.request.view import Peer
-from dynafast.core.health.arrivals import NEVER_NS
+from dynafast.core.health.arrivals import LONG_AGO_NS
 
 
 class Takeovers:
@@ -47,4 +47,4 @@ class Takeovers:
         self._open = {taker: taken for taker, taken in self._open.items() if taken and taker in members}
 
     def _witnessed_ns(self, witnesses: frozenset[Peer]) -> int:
-        return max(map(self._claimed_ns, witnesses), default=NEVER_NS)
+        return max(map(self._claimed_ns, witnesses), default=LONG_AGO_NS)
