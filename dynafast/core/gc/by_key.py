@@ -117,7 +117,7 @@ class KeyCollection(BackgroundTask):
         self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
         self._collection: _Collection | None = None
         self._prefetching = False  # whether the members are loading the records of the next collection
-        self._pacer = epochs.EpochPacer(runner, jitter_step_ns=1_000_000)
+        self._pacer = epochs.EpochPacer(runner)
         self._next_collection_ns = 0
         self._spaced_ns = 0  # before this time, only a full collection may begin
         self._reason: str | None = None  # why no collection could begin

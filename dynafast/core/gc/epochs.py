@@ -28,17 +28,15 @@ class EpochPacer:
         failures: how many attempts in a row have failed. The leader counts them.
     """
 
-    def __init__(self, runner: BackgroundRunner, *, jitter_step_ns: int = 1) -> None:
+    def __init__(self, runner: BackgroundRunner) -> None:
         self._runner = runner
-        self._jitter_step_ns = jitter_step_ns
         self._trip_ns = 0
         self.failures = 0
 
     def end_of_pause_ns(self, *, backs_off: bool = True) -> int:
         """Return when a pause that begins now ends. If it *backs_off*, failures lengthen it."""
-        steps = self._runner.random64() % (JITTER_NS // self._jitter_step_ns)
         least_ns = PAUSE_NS.pause(self.failures if backs_off else 0)
-        return self._runner.now_ns + least_ns + steps * self._jitter_step_ns
+        return self._runner.now_ns + least_ns + self._runner.random64() % JITTER_NS
 
     def spacing_ns(self, asked_ns: int, *, leaders: int = 1) -> int:
         """Return the spacing after an attempt that began at *asked_ns*, if so many *leaders* each need their own."""
