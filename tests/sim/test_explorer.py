@@ -134,6 +134,10 @@ def test_a_malformed_schedule_is_refused(text):
         Schedule.parse(text)
 
 
+def test_the_last_readers_take_no_name_that_a_schedule_may_use():
+    assert not replay(Schedule.parse("key,lww X:put X>0 A:get"))
+
+
 def test_a_schedule_may_name_the_nodes_of_all_its_regions():
     assert Schedule.parse("key,regions=3 0>7.9 wait:99").steps == ("0>7.9", "wait:99")
     with pytest.raises(ConfigError, match="the nodes are 0 to 5"):

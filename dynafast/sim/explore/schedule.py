@@ -14,7 +14,7 @@ REPLICAS = 3
 AHEAD_MS = 7_200_000
 BEHIND_MS = 30_000
 LAST_READER = "Z"
-LAST_LWW_READER = "X"
+LAST_LWW_READER = "z"
 BLIND_KINDS = ("put", "overwrite", "put-twice")
 READING_KINDS = ("get", "replace", "update", "remove", "delete", "touch")
 REDIS_COMMANDS = ("get", "set", "del")
@@ -176,7 +176,7 @@ def _checked_event(word: str, setup: Setup) -> str:
 def _parse_begin(word: str, setup: Setup) -> Begin:
     head, *options = word.split(",")
     client, _, kind = head.partition(":")
-    if not re.fullmatch("[A-W]", client):
+    if not re.fullmatch("[A-X]", client):
         raise ValueError("there is no such step")
     if kind not in kinds_for(setup):
         raise ValueError(f"the calls on this key are {', '.join(kinds_for(setup))}")
