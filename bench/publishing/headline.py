@@ -31,6 +31,7 @@ COMPARED = (
     ("3 nodes, ordinary put", systems.THREE, systems.ETCD, "put"),
     ("3 nodes, ordinary get", systems.THREE, systems.ETCD, "get"),
     ("3 nodes, atomic put", systems.ATOMIC, systems.ETCD, "put"),
+    ("3 nodes, Redis SET", systems.THREE_REDIS, systems.ETCD, "put"),
     ("1 node, Redis SET", systems.ONE, systems.VALKEY, "SET"),
 )
 
