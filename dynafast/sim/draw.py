@@ -53,6 +53,7 @@ AIMED_ONE_IN = 2  # of the seeds that draw faults
 AIMED_SHARE = 0.2  # of all steps; most of those never occur in a run
 UNREPAIRED_ONE_IN = 3
 TWO_COPIES_ONE_IN = 6
+LARGE_VALUES_ONE_IN = 6
 LEAST_FAULTY_S = 8  # fast clients are done before GC, handoff and transfers have met a fault
 TOUR_CLIENTS_MAX = 6
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
@@ -161,6 +162,7 @@ def draw(
         degrade=world.random("degrade").choice([0.0, 0.0, 0.5, 1.0]),
         atomic=world.random("atomic").choice([0.1, 0.3, 0.3, 0.5]),
         items=world.random("items").choice([0.0, 0.0, 0.5, 1.0]),
+        padding=0.1 if faults is None and not world.random("padding").randrange(LARGE_VALUES_ONE_IN) else 0.0,
     )
     options = Options(
         nodes=nodes,

@@ -24,6 +24,7 @@ class Habits:
     atomic: float = 0.0  # share of the visits that are to an atomic key
     items: float = 0.0  # share of the keys that are items
     importing: float = 0.0  # share of the visits in which a client imports its last export, and exports anew
+    padding: float = 0.0  # share of the values that are large
 
 
 @dataclass(slots=True, kw_only=True)

@@ -16,12 +16,11 @@ from random import Random
 from typing import IO, Protocol
 
 from dynafast._ext.clock import from_ms
-from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.errors import StoreError
 from dynafast.limits import NEWEST_FORMAT
-from dynafast.protocol import Op, Status
+from dynafast.protocol import ATOMIC_PREFIX, Op, Status
 from dynafast.sim import features
 from dynafast.sim.checks import derived, excuses, invariants, reopening, waiting
 from dynafast.sim.checks.availability import AvailabilityWatch
@@ -30,6 +29,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.margin import MarginWatch
 from dynafast.sim.checks.promises import PromiseWatch
 from dynafast.sim.checks.proposals import ProposalWatch
+from dynafast.sim.checks.protocol import ProtocolWatch
 from dynafast.sim.checks.regions import RegionWatch
 from dynafast.sim.checks.tolerance import ToleranceWatch
 from dynafast.sim.coverage import rules, watching
@@ -43,7 +43,7 @@ from dynafast.sim.machines.cluster import HEALTHY, SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.joining import Joiner
-from dynafast.sim.machines.traffic import Traffic
+from dynafast.sim.machines.traffic import Traffic, ops_in
 from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.nets import without_repair
 from dynafast.sim.options import Options
@@ -60,13 +60,13 @@ from dynafast.sim.workloads.upgrade import Upgrader
 from dynafast.sim.workloads.visitors import Visitors
 
 SETUP_NS = 60 * SECOND  # how long each join may take at the beginning, and then all nodes to come to rest
-SAFETY_NS = 60 * SECOND  # the phase ends then, even if clients have not done all their operations
+SAFETY_NS = 45 * SECOND  # the phase ends then, even if clients have not done all their operations
 QUIET_NS = 3 * SECOND  # at rest, nodes send nothing for repair or transfer for so long
 SWEEP_NS = 10 * SECOND  # how long nodes may take to find a tombstone that is old enough
 POLL_NS = 20 * MS
 SINGLE_FAULT_NS = 4 * SECOND  # such a fault is due within this time, since many runs are no longer
 COLLECTED_COUNT = 50_000  # the garbage collector runs after so many new objects that were not freed
-REPAIRS = frozenset({Op.FETCH, Op.STORE, Op.REPLACE, Op.KEYS, Op.READ, Op.MERGE, Op.TREE, Op.CLAIM, Op.GIVE})
+REPAIRS = frozenset({Op.FETCH, Op.STORE, Op.REPLACE, Op.KEYS, Op.READ, Op.MERGE, Op.TREE, Op.CLAIM, Op.GIVE, Op.PART})
 
 Phases = Generator[None, None, None]  # a workload
 
@@ -114,7 +114,9 @@ class Simulation(SimulatedCluster):
         """Check each write of a disk and each response of a node, and aim faults at them. Call this before `set_up`."""
         margin = MarginWatch(self)
         self.audit = margin.changed
-        self.traffic = Traffic([margin, PromiseWatch(), ProposalWatch(self), EpochWatch(), Aim(self, self.reached)])
+        self.traffic = Traffic(
+            [margin, PromiseWatch(), ProposalWatch(self), EpochWatch(), ProtocolWatch(), Aim(self, self.reached)]
+        )
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
@@ -308,7 +310,8 @@ class Simulation(SimulatedCluster):
         """Read every record that was corrupted: a node cannot know of the corruption before it reads the record."""
         for key in sorted(self.corrupt_keys):
             for host in self.hosts:
-                OperatorRequest(self, host, Op.GET, [key, {"r": self.facts.replicas}])
+                if not key.startswith(ATOMIC_PREFIX):
+                    OperatorRequest(self, host, Op.GET, [key, {"r": self.facts.replicas}])
                 self.read_from_disk(host, key)
 
     def read_from_disk(self, host: Host, key: bytes) -> None:
@@ -323,9 +326,7 @@ class Simulation(SimulatedCluster):
 
         def watch(end: End, data: bytes) -> None:
             if isinstance(end.far.owner, Process) and isinstance(end.owner, Process):
-                for message in FrameReader().feed(data):
-                    if message[0] in REPAIRS:
-                        seen[Op(message[0]).name] += 1
+                seen.update(op.name for op in ops_in(data) if op in REPAIRS)
 
         self.network.watch_sent = watch  # nodes send whole frames, whereas an arrival may begin in the middle of one
         self.world.run(self.world.now + QUIET_NS)

@@ -19,8 +19,11 @@ from dynafast.sim.bugs.patches import WITHOUT_SYNC, applied, around, during, ins
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import live_dots
 from dynafast.sim.machines.disk import stored_as
+from dynafast.sim.machines.host import Process
+from dynafast.sim.machines.traffic import ops_in
 from dynafast.sim.registry import injected, scenarios
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
+from dynafast.sim.workloads.clients import LARGE_SIZES
 from dynafast.storage.interface import Batch
 
 
@@ -185,6 +188,36 @@ def test_a_request_must_get_its_response():
     delete().finish()
     with applied(instead(Barriers, "_handle_result", nothing)), pytest.raises(ViolationError, match="requests-end"):
         delete().finish()
+
+
+def test_a_request_must_not_get_a_second_response():
+    def twice(handle, barriers, connection, id, request):
+        handle(barriers, connection, id, request)
+        connection.reply(id, None)
+
+    with applied(around(Barriers, "_handle_result", twice)), pytest.raises(ViolationError, match="one-response"):
+        delete().finish()
+
+
+def test_a_node_must_understand_the_requests_of_its_peers():
+    def refuse(_barriers, connection, id, _request):
+        connection.fail(id, "bad-request", "malformed")
+
+    with applied(instead(Barriers, "_handle_result", refuse)), pytest.raises(ViolationError, match="are-valid"):
+        delete().finish()
+
+
+def test_a_large_value_travels_in_parts_and_its_requests_end():
+    stage, sent = watched(nodes=3), set()
+
+    def watch(end, data):
+        if isinstance(end.owner, Process) and isinstance(end.far.owner, Process):
+            sent.update(ops_in(data))
+
+    stage.sim.network.watch_sent = watch
+    stage.put(stage.holders(KEY)[0], KEY, bytes(max(LARGE_SIZES)))
+    stage.finish()
+    assert Op.PART in sent
 
 
 def test_a_node_must_not_leave_with_a_hint():

@@ -15,6 +15,7 @@ from dynafast.sim.machines.world import MS
 
 OPERATIONS_MAX = 50  # on one key, unless it is hot
 SHOWN_MAX = 50  # operations in the message of a failure
+VALUE_SHOWN_MAX = 40  # characters of each value there
 SEARCHED_MAX = 2_000_000  # states of a search; longer ones are given up
 
 
@@ -147,7 +148,6 @@ def _without_unread_values(operations: list[Operation]) -> list[Operation]:
 def describe(one: Operation) -> str:
     """Return an operation as text, for the message of a failure."""
     end = "" if one.ended_ns == FOREVER else f"{one.ended_ns / MS:.3f}"
-    expected = f" for {one.expected[0]!r}" if one.expected else ""
-    return (
-        f"{one.started_ns / MS:.3f}-{end} {one.kind} {one.value!r}{expected}: {one.outcome} {one.result or ''}".strip()
-    )
+    expected = f" for {one.expected[0]!r:.{VALUE_SHOWN_MAX}}" if one.expected else ""
+    what = f"{one.kind} {one.value!r:.{VALUE_SHOWN_MAX}}{expected}"
+    return f"{one.started_ns / MS:.3f}-{end} {what}: {one.outcome} {one.result or ''}".strip()

@@ -7,13 +7,13 @@ converged cluster. `ToleranceWatch` judges each of its joins too.
 from collections import Counter
 from collections.abc import Callable
 
-from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.operators import ask, enter, told
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host, Process
+from dynafast.sim.machines.traffic import ops_in
 
 INVARIANT = "region-reopens"
 SHARE = 0.2  # of the runs with regions and faults
@@ -45,7 +45,7 @@ def check_reopening(sim: SimulatedCluster, unrest: Unrest) -> None:
 
     def watch(end: End, data: bytes) -> None:
         is_from_region = isinstance(end.owner, Process) and end.owner.host.region == region
-        if is_from_region and any(message[0] == Op.STREAM for message in FrameReader().feed(data)):
+        if is_from_region and isinstance(end.far.owner, Process) and Op.STREAM in ops_in(data):
             sources.add(end.far.owner.place)
 
     sim.network.watch_sent = watch

@@ -1,16 +1,21 @@
 """Shows listeners each request that a node receives, and the response that it sends."""
 
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, Protocol
 
-from dynafast._ext.codec import FrameReader
+from dynafast._ext.codec import FrameReader, loads
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
+from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import REDIS_CLIENTS
 
 _OPS = {op.value: op for op in Op if op.roles}  # the requests
+_RESPONSES = {op: (Op[op.response], Op.ERROR) for op in _OPS.values()}
+LENGTH_BYTES = 4  # with which a frame begins
 
 
 @dataclass(slots=True)
@@ -50,7 +55,8 @@ class Traffic:
     def __init__(self, listeners: list[TrafficListener]) -> None:
         self.listeners = listeners
         self._readers: defaultdict[int, FrameReader] = defaultdict(FrameReader)  # by the number of the sending end
-        self._in_flight: dict[tuple[int, int], Served] = {}  # by the number of the node's end, and the request's id
+        # By the number of the node's end, and the request's id. A coordinator that asks a peer again uses the same id.
+        self._in_flight: dict[tuple[int, int], list[Served]] = {}
         self._latest: Served | None = None
 
     def arriving(self, host: Host, end: End, data: bytes) -> None:
@@ -63,7 +69,8 @@ class Traffic:
         for number, id, *fields in messages:
             if number in _OPS:
                 request = Served(host, end, _OPS[number], fields, host.world.now, writes, epoch, len(messages) == 1)
-                self._latest = self._in_flight[end.number, id] = request
+                self._latest = request
+                self._in_flight.setdefault((end.number, id), []).append(request)
                 for listener in self.listeners:
                     listener.requested(request)
 
@@ -73,21 +80,41 @@ class Traffic:
             self._latest.is_alone = False
 
     def leaving(self, end: End, data: bytes) -> None:
-        """See `Tap`."""
+        """See `Tap`. Raises ViolationError."""
         if not _is_accepted(end):
             return
         for message in self._readers[end.number].feed(data):
-            request = self._in_flight.pop((end.number, message[1]), None)
-            if request is not None:
+            if message[1]:  # a HELLO and the notice of a shutdown have the id 0
+                request = self._take_request(end, message)
                 for listener in self.listeners:
                     listener.responded(request, message)
 
+    def _take_request(self, end: End, response: list[Any]) -> Served:
+        """Remove the oldest request that a response can belong to, and return it."""
+        key = end.number, response[1]
+        requests = self._in_flight.get(key, [])
+        for index, request in enumerate(requests):
+            if response[0] in _RESPONSES[request.op]:
+                del requests[index]
+                if not requests:
+                    del self._in_flight[key]
+                return request
+        raise ViolationError("one-response", f"{end.owner.place} responds to no open request: {response!r:.200}")
+
     def owed_response(self, by_ns: int) -> str | None:
         """Name a request that arrived by a time and still awaits its response on an open connection, or return None."""
-        for request in self._in_flight.values():
+        for request in chain.from_iterable(self._in_flight.values()):
             if request.arrived_ns <= by_ns and request.end.open:
                 return f"{request.host.name} has not responded to a {request.op.name}"
         return None
+
+
+def ops_in(data: bytes) -> Iterator[Op]:
+    """Yield the operation of each frame that a node sends to a peer in one piece. Parts are not joined."""
+    while data:
+        size = LENGTH_BYTES + int.from_bytes(data[:LENGTH_BYTES], "big")
+        yield Op(loads(data[LENGTH_BYTES:size])[0])
+        data = data[size:]
 
 
 def _is_accepted(end: End) -> bool:

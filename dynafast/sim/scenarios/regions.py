@@ -3,7 +3,6 @@
 from functools import partial
 from typing import Any
 
-from dynafast._ext.codec import FrameReader
 from dynafast._ext.keys import item_key
 from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call
@@ -16,6 +15,7 @@ from dynafast.sim.checks.tolerance import ToleranceWatch
 from dynafast.sim.faults.operators import enter, told
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.network import Network
+from dynafast.sim.machines.traffic import ops_in
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, expect_outcome, shaped
 from dynafast.sim.workloads.counters import LARGE_PAGES, Counting, summarise
@@ -315,7 +315,7 @@ def new_host_streams_from_its_region(cluster: ScenarioCluster) -> None:
     asked: set[str] = set()
 
     def watch(end: End, data: bytes) -> None:
-        if isinstance(end.owner, Process) and any(message[0] == Op.STREAM for message in FrameReader().feed(data)):
+        if isinstance(end.owner, Process) and Op.STREAM in ops_in(data):
             asked.add(end.far.owner.place)
 
     cluster.sim.network.watch_sent = watch

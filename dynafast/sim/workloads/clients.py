@@ -40,6 +40,7 @@ BRIEF_S = (None, 1, 3, 8, 8)  # times to live in runs in which values end
 EXPIRING = 4  # in other runs, every fourth write of a key has a time to live,
 LONG_S = 30 * 24 * 3600  # which only a leap of the time ends, so that the ends of its copies can be compared
 SESSION_S = (1, 3, 8, LONG_S, LONG_S, LONG_S)
+LARGE_SIZES = (20_000, 20_000, 70_000)  # all count against the limits on memory, and the last travels in parts
 
 _T = TypeVar("_T")
 _Page = TypeVar("_Page", bound=tuple[Any, ...])
@@ -247,7 +248,12 @@ class Client(Program):
             return _added(_union(list(shown.values)) if shown.values else None, history)
         if history.kind is Kind.SESSION:  # a touch merges siblings as sets
             return _added(None, history)
-        return b"%s-%d" % (self.name.encode(), len(history.writes))
+        return self._padded(b"%s-%d" % (self.name.encode(), len(history.writes)))
+
+    def _padded(self, value: bytes) -> bytes:
+        """Make some values large, if the run has that habit."""
+        is_large = self._habits.padding and self._wishes.random() < self._habits.padding
+        return value.ljust(self._wishes.choice(LARGE_SIZES)) if is_large else value
 
     # ---- verbs
 
@@ -395,7 +401,7 @@ class Client(Program):
             operation = Operation("set", self.now, b"%s-%d" % (self.name.encode(), self.now), ttl_ns=SECOND)
         else:
             kind = rng.choice(("get", "get", "set", "set", "set", "delete"))
-            value = b"%s-%d" % (self.name.encode(), self.now) if kind == "set" else None
+            value = self._padded(b"%s-%d" % (self.name.encode(), self.now)) if kind == "set" else None
             operation = Operation(kind, self.now, value)
             if kind == "set" and known is not None and rng.random() < 0.7:
                 operation.expected = (known[0],)

@@ -15,7 +15,7 @@ from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call, CallSteps, Run
 from dynafast.client.results import lww
 from dynafast.copies.jobs import Job, Scheduler
-from dynafast.errors import DynafastError, PeerProtocolError
+from dynafast.errors import BadCursorError, DynafastError, PeerProtocolError
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses
@@ -165,7 +165,7 @@ class Program(Owner):
             awaited = next(task.script)
         except StopIteration as stop:
             task.done, task.result = True, stop.value
-        except PeerProtocolError:
+        except (PeerProtocolError, BadCursorError):  # no fault explains these
             raise
         except self.ERRORS as error:
             task.done, task.error = True, error
