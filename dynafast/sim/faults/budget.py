@@ -124,11 +124,16 @@ class Budget:
         )
 
     def has_other_copy(self, host: Host, key: bytes) -> bool:
-        """Whether another machine with a seat of a key has an intact record of it, acknowledged or not.
+        """Whether a seat keeps an intact record of a key, acknowledged or not, if that of *host* becomes corrupt.
 
-        Nodes never forget a record of which all copies are damaged. So its partition would not move any more.
+        Nodes never forget a record of which all copies are corrupt. So its partition would not move any more.
+        A node finds corruption only by reading. Until then, a corrupt copy without a seat can displace an intact one,
+        because its machine may take over that seat.
         """
-        return any(self.serves(other, key) and covered(other, key, durable=True) for other in self._others(host))
+        others = self._others(host)
+        intact = [other for other in others if self.serves(other, key) and covered(other, key, durable=True)]
+        corrupt = [host, *(other for other in others if _is_corrupt(other, key))]
+        return len(intact) > sum(not self.serves(one, key) for one in corrupt)
 
     def _others(self, host: Host) -> list[Host]:
         """Return the other machines whose data counts."""
@@ -195,6 +200,14 @@ class Budget:
         """Whether a machine has a seat of a key. It says so itself; if it is down, all running machines must say so."""
         told = [host] if host.up else self._sim.running
         return bool(told) and all(one.node.cluster.seats.serves(host.id, self._sim.partition(key)) for one in told)
+
+
+def _is_corrupt(host: Host, key: bytes) -> bool:
+    try:
+        host.disk.present(stored_as(key))
+    except CorruptRecordError:
+        return True
+    return False
 
 
 def covered(host: Host, key: bytes, *, durable: bool) -> dict[int, int]:

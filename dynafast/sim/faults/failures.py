@@ -345,8 +345,6 @@ def corrupt(sim: SimulatedCluster, rng: Random) -> str:
         return _corrupt_votes(sim, rng.choice(sim.hosts), ATOMIC_PREFIX + sim.atomics[-1].key)
     host, history, budget = rng.choice(sim.hosts), rng.choice(sim.histories), Budget(sim)
     assume(budget.allows_loss(host, [history]) and budget.has_other_copy(host, history.key))
-    # With one replica, a leftover copy may become the only one before anything has read it and found the corruption.
-    assume(sim.options.replicas > 1 or budget.serves(host, history.key))
     assume(stored_as(history.key) in host.disk.object_keys())
     budget.strike(host, [history])
     assume(host.disk.corrupt_record(stored_as(history.key)))
