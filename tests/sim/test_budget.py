@@ -135,3 +135,17 @@ def test_a_write_that_no_other_seat_has_is_strict_no_more(seated: bool, strict: 
     assert sim.histories[0].strict == strict
     sim.hosts[other].kill()
     assert Budget(sim).serves(sim.hosts[other], key) is seated, "others know where its seats are while it is down"
+
+
+def test_a_corrupt_copy_without_a_seat_may_displace_an_intact_one():
+    sim = cluster(nodes=5)
+    key = sim.histories[0].key
+    owners = sim.hosts[0].node.cluster.seats.holders(sim.partition(key))
+    first, second = [number for number, host in enumerate(sim.hosts) if host.id in owners][:2]
+    seatless = next(number for number, host in enumerate(sim.hosts) if host.id not in owners)
+    for number in (first, second, seatless):
+        keep(sim, number)
+    assert Budget(sim).has_other_copy(sim.hosts[first], key)
+    assert Budget(sim).has_other_copy(sim.hosts[seatless], key)
+    sim.hosts[seatless].disk.corrupt_record(stored_as(key))
+    assert not Budget(sim).has_other_copy(sim.hosts[first], key)
