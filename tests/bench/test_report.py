@@ -168,7 +168,7 @@ def test_the_headline_has_latency_then_pauses_then_rates_with_exact_counts(tmp_p
         "### Throughput",
         "| 1 node, Redis SET | 1,000 to 3,000 | Valkey 9.1: 5,000 |",
     ]
-    assert "may have limited Valkey. 3 of 4 comparisons have no result." in text
+    assert "may have limited Valkey. 4 of 5 comparisons have no result." in text
     assert text.count(" cores, ") == 1
 
 
