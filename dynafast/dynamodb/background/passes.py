@@ -12,6 +12,7 @@ from dynafast.dynamodb.tables.schema import Space, Table
 FORMAT = b"DB1"
 BATCH_COUNT = 64
 SAVE_S = 2.0  # between two writes of a bookmark
+REST_MAX_S = 60.0  # a batch that took much longer than usual was held up, and has caused no load
 KEPT_S = 7 * 24 * 3600.0
 
 Rows = list[tuple[Address, bytes, int]]
@@ -83,6 +84,6 @@ def run(
                 bookmark.places[space.prefix] = (shard + 1, "")
             yield from bookmark.save_if_due(context)
             if rest:
-                yield Pause((context.monotonic() - began) * rest)
+                yield Pause(min((context.monotonic() - began) * rest, REST_MAX_S))
             if step.cursor is None:
                 break
