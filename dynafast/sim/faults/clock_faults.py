@@ -5,6 +5,7 @@ from random import Random
 from typing import Any
 
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
+from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import watermark
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
@@ -73,15 +74,28 @@ def reset_nodes_ahead(sim: SimulatedCluster) -> None:
     sim.world.after(LOOK_NS, reset_nodes_ahead, sim)
 
 
+def _lead_ms(cluster: ClusterState) -> int:
+    """Return how far a node's timestamps are ahead. Its next atomic change adopts a GC epoch that is near enough."""
+    clock = cluster.clock
+    epoch_ms = to_ms(cluster.replica.epoch) - clock.steady_ms
+    return max(to_ms(clock.now()) - clock.steady_ms, epoch_ms if epoch_ms <= MAX_OFFSET_MS else 0)
+
+
+def _wait_for_real_time(sim: SimulatedCluster) -> None:
+    """Wait, for at most a minute, until the steady time has caught up with the timestamps of all nodes."""
+    lead_ms = max(_lead_ms(host.node.cluster) for host in sim.hosts)
+    if lead_ms > 1000:
+        sim.world.run(sim.world.now + min(lead_ms, MAX_OFFSET_MS) * MS)
+
+
 def check_recovered(sim: SimulatedCluster) -> None:
     """Check, with no allowance for any clock, that TTLs and locks work through every node.
 
     Timestamps that a wrong clock has pushed ahead first get the minute that the guarantees allow them to stand still.
+    Stored timestamps that were further ahead can be adopted meanwhile, and get their minute too.
     """
-    clocks = [host.node.cluster.clock for host in sim.hosts]
-    lead_ms = max(to_ms(clock.now()) - clock.steady_ms for clock in clocks)
-    if lead_ms > 1000:
-        sim.world.run(sim.world.now + min(lead_ms, MAX_OFFSET_MS) * MS)
+    _wait_for_real_time(sim)
+    _wait_for_real_time(sim)
     rng = sim.world.random(f"recovered/{sim.world.now}")
     keys = {host: b"recovered-" + rng.randbytes(8) for host in sim.hosts}
 
