@@ -21,6 +21,7 @@ from dynafast._ext.data.record import REPLACED_MAX_COUNT, name_of
 from dynafast._ext.sim.wires import End
 from dynafast.core.gc.by_key import REST_NS
 from dynafast.protocol import Op
+from dynafast.sessions.rules import MARKER_MARGIN_MS
 from dynafast.sim.checks.atomic import AtomicHistory
 from dynafast.sim.checks.clocks import NEVER, offset_of
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
@@ -618,6 +619,12 @@ def _for_expiry_of(history: KeyHistory, write: Write, latest_ns: int, since_ns: 
 def for_expired_session(sim: SimulatedCluster, saved_ns: int, ttl_ms: int) -> Excuse | None:
     """Excuse the absence of a session, or of its marker, if some node's time has passed the TTL of its first save."""
     return Excuse.EXPIRED if offset_of(sim.clocks.latest_time(), saved_ns) >= ttl_ms * MS else None
+
+
+def for_expired_marker(sim: SimulatedCluster, saved_ns: int) -> Excuse | None:
+    """Excuse the return of an ended session, if the nodes' times have leapt by an hour since its first save."""
+    is_far_ahead = sim.clocks.highest() >= MARKER_MARGIN_MS * MS
+    return Excuse.SHIFTED_EXPIRY if is_far_ahead and not sim.clocks.is_calm(saved_ns) else None
 
 
 def for_lost_touch(history: KeyHistory, write: Write, end: int) -> Excuse | None:

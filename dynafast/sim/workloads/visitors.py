@@ -100,9 +100,11 @@ class Visitors:
             server = Program(self._sim, f"last {visitor.name}")
             for id in sorted(filter(None, visitor.saved.keys() | visitor.ended)):
                 session = server.call(_running(partial(Rules.load, id=id)))
-                if id in visitor.ended and session.data is not None:
+                saved_ns = visitor.saved.get(id, 0)
+                has_returned = id in visitor.ended and session.data is not None
+                if has_returned and not excuses.granted(excuses.for_expired_marker(self._sim, saved_ns)):
                     raise ViolationError("logout-holds", f"the ended session {id} has {session.data!r}")
-                if excuses.granted(excuses.for_expired_session(self._sim, visitor.saved.get(id, 0), min(TTLS_MS))):
+                if has_returned or excuses.granted(excuses.for_expired_session(self._sim, saved_ns, min(TTLS_MS))):
                     continue
                 if id in visitor.ended and self._sim.options.regions:
                     check_marker(session, visitor.deadlines_ms.get(id, 0))
