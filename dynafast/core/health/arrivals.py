@@ -4,7 +4,7 @@
   dead one are the only record of what it has not sent.
 * **Repair vouches for all writes.** Each is on W hosts of the region. So while fewer than W are unreachable, a
   reachable one has it, and anti-entropy with all of those brings it. That holds only once the fallbacks have handed
-  their writes to the replicas, since anti-entropy sees no hints.
+  their writes to the replicas, since anti-entropy sees no hints. While hosts join or leave, fewer than W may serve it.
 
 Nobody vouches for a former member, or for what this node may have lost in a crash. So after either, the first proof
 counts only once repair has closed that *gap*. A former member may have taken a copy with it, so that repair needs all
@@ -79,9 +79,9 @@ class Arrivals:
         self.vouched_ns = min(self.vouched_ns, emptied.complete_ns)
         self._departed_ns = now_ns
 
-    def update(self, write_quorum: int, now_ns: int) -> None:
-        """Advance `complete_ns` as far as the evidence goes."""
-        self._follow_repair(write_quorum, now_ns)
+    def update(self, least_copies: int, now_ns: int) -> None:
+        """Advance `complete_ns` as far as the evidence goes, if at least so many hosts serve each write."""
+        self._follow_repair(least_copies, now_ns)
         self.complete_ns = max(self.complete_ns, self.vouched_ns)
         if self._started_ns is not None and self.vouched_ns >= max(self._started_ns, self._departed_ns):
             self.complete_ns = max(self.complete_ns, self._sent_ns())
@@ -92,14 +92,13 @@ class Arrivals:
     def _sent_ns(self) -> int:
         return min(evidence.sent_ns for evidence in self.members.values())
 
-    def _follow_repair(self, write_quorum: int, now_ns: int) -> None:
+    def _follow_repair(self, least_copies: int, now_ns: int) -> None:
         reachable = [peer for peer in self.members if peer.usable]
         if reachable != self._reachable:
             self._reachable = reachable
             self._checkpoints.clear()
-        hosts = {peer.host for peer in self.members}
         unreachable = {peer.host for peer in self.members if not peer.usable}
-        copies = 1 if self.vouched_ns < self._departed_ns else min(write_quorum, len(hosts))
+        copies = 1 if self.vouched_ns < self._departed_ns else least_copies
         if len(unreachable) >= copies:
             return
 

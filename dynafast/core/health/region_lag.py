@@ -118,13 +118,24 @@ class RegionLag(BackgroundTask):
         self._takeovers.close(peer, requested_ns - self._healthy_lag_ns())  # its report includes the older ones
         if not self._is_informed() and self._started_ns:
             self._inherit(report.get("regions"), requested_ns)
-        for arrivals in self._arrivals.values():
+        for region, arrivals in self._arrivals.items():
             if (evidence := arrivals.members.get(peer)) is not None:
                 if self._is_drained(peer, response.get("hinted", [] if response.get("settled") else None)):
                     evidence.drained_ns = requested_ns
                 self._take_ages(peer, evidence, ages, requested_ns)
-                arrivals.update(self.cluster.facts.write_quorum, self.runner.now_ns)
+                arrivals.update(self._least_copies(region), self.runner.now_ns)
         self._close_own_takeovers(self.runner.now_ns)
+
+    def _least_copies(self, region: int) -> int:
+        """Return how many hosts of a region are sure to serve each write that it has acknowledged.
+
+        A joining host may have no seat yet. A leaving one may give its seat to the other host that has the write.
+        """
+        members = self._members(region)
+        if any(entry.status is Status.LEAVING for entry in members):
+            return 1
+        hosts = {entry.host for entry in members if entry.status is Status.UP}
+        return max(1, min(self.cluster.facts.write_quorum, len(hosts)))
 
     def _take_ages(self, peer: Peer, evidence: Evidence, ages: dict[str, int], requested_ns: int) -> None:
         if "missed" not in ages:

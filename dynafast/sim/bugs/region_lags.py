@@ -14,13 +14,13 @@ def _as_if_mixed(inherit: Function, lag: RegionLag, ages_ms: object, requested_n
         lag._count_from_start()
 
 
-def _skipping_the_dead(update: Function, arrivals: Arrivals, write_quorum: int, now_ns: int) -> None:
-    update(arrivals, write_quorum, now_ns)
+def _skipping_the_dead(update: Function, arrivals: Arrivals, least_copies: int, now_ns: int) -> None:
+    update(arrivals, least_copies, now_ns)
     reachable = [evidence.sent_ns for peer, evidence in arrivals.members.items() if peer.usable]
     arrivals.complete_ns = max(arrivals.complete_ns, min(reachable, default=arrivals.complete_ns))
 
 
-def _with_any_reachable(follow_repair: Function, arrivals: Arrivals, _write_quorum: int, now_ns: int) -> None:
+def _with_any_reachable(follow_repair: Function, arrivals: Arrivals, _least_copies: int, now_ns: int) -> None:
     follow_repair(arrivals, len(arrivals.members), now_ns)
 
 
@@ -75,6 +75,9 @@ BUGS = {
     ),
     "lag-counts-hosts": Bug(
         "only-replica-is-cut-off-beside-a-leaving-host", UNDERSTATED, around(RegionLag, "_without", _by_count_of_hosts)
+    ),
+    "lag-counts-on-leaving-hosts": Bug(
+        "both-copies-move-to-one-host", UNDERSTATED, instead(RegionLag, "_least_copies", lambda *_: 2)
     ),
     "empty-region-has-no-lag": Bug(
         "region-opens-beside-a-stale-region",

@@ -164,6 +164,26 @@ def only_replica_is_cut_off_beside_a_leaving_host(cluster: ScenarioCluster) -> N
     departure.drain_redis = drain_redis
 
 
+@shaped(nodes=4, regions=2, replicas=2, distance_ms=40)
+def both_copies_move_to_one_host(cluster: ScenarioCluster) -> None:
+    """One of the east's two hosts gives its seats to the other, which dies. Repair with the first proves nothing."""
+    (leaving, heir), west = _begin(cluster)
+
+    # It remains a member for as long as it waits for its Redis clients to go.
+    departure = leaving.node.runner.component(Leave)
+    drain_redis = departure.drain_redis
+    departure.drain_redis = lambda: False
+    cluster.leave(leaving, at=leaving)
+    cluster.part([heir], west)
+    cluster.fill_disks(*west)
+    cluster.put(heir, KEY, b"ada")
+    cluster.until(lambda: not any(leaving.node.cluster.view.own), "the heir has all seats")
+    cluster.take_down(heir)
+    cluster.wait(10)
+    cluster.expect(not any(cluster.stores(host, KEY) for host in west), "the write is still on its way")
+    departure.drain_redis = drain_redis
+
+
 @shaped(nodes=4, regions=2, replicas=1, r=1, w=1, distance_ms=40)
 def stale_replica_gives_its_seat_away(cluster: ScenarioCluster) -> None:
     """The west's only replica of a key misses a write and leaves. Its heir is up to date, apart from that key."""
