@@ -27,6 +27,7 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
 May not: touch a socket, a clock, a file or a random source.
 """
 
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -174,9 +175,7 @@ class Node:
             local_quorum=facts.local_quorum,
             group=group,
             clock=clock,
-            commands=Executor(
-                epoch=lambda: self.cluster.replica.epoch, data_format=lambda: self.coordinator.stored_format
-            ).run,
+            commands=self._executor().run,
         )
         self.runner = BackgroundRunner(
             self.cluster,
@@ -203,6 +202,14 @@ class Node:
         self._access = Access(keys)
         self._links = Links(self.cluster, self.runner, seeds, self._access)
         self._redis = Redis(self.cluster, self.runner, settings, script_runner, self._access)
+
+    def _executor(self) -> Executor:
+        """Return what runs Redis commands on atomic keys.
+
+        Changes refer to it, and Python's garbage collector does not visit them. So it must not keep this node alive.
+        """
+        node = weakref.proxy(self)
+        return Executor(epoch=lambda: node.cluster.replica.epoch, data_format=lambda: node.coordinator.stored_format)
 
     def _trace(self, event: str, /, **fields: object) -> None:
         """Log an event. Whatever is worth a line in the log, such as a suspicion, is worth a tick too."""

@@ -1,0 +1,20 @@
+"""A run leaves nothing behind, so that thousands of seeds fit into one process."""
+
+import gc
+
+from dynafast.core.node import Node
+from dynafast.sim.draw import draw
+from dynafast.sim.machines.world import World
+from dynafast.sim.run import simulate
+
+
+def count_nodes():
+    gc.collect()
+    return sum(isinstance(one, Node) for one in gc.get_objects())
+
+
+def test_nodes_that_have_run_redis_commands_are_freed():
+    seed = next(seed for seed in range(1, 100) if draw(World(seed), nodes=5, ops=300, faults=None).redis_users)
+    before = count_nodes()
+    assert simulate(seed, ops=300).violation is None
+    assert count_nodes() == before
