@@ -31,7 +31,7 @@ import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from dynafast._ext.clock import Clock
 from dynafast._ext.data.feed import LoggedReplica
@@ -208,8 +208,10 @@ class Node:
 
         Changes refer to it, and Python's garbage collector does not visit them. So it must not keep this node alive.
         """
-        node = weakref.proxy(self)
-        return Executor(epoch=lambda: node.cluster.replica.epoch, data_format=lambda: node.coordinator.stored_format)
+        node = cast(Callable[[], Node], weakref.ref(self))  # it outlives every call of the executor
+        return Executor(
+            epoch=lambda: node().cluster.replica.epoch, data_format=lambda: node().coordinator.stored_format
+        )
 
     def _trace(self, event: str, /, **fields: object) -> None:
         """Log an event. Whatever is worth a line in the log, such as a suspicion, is worth a tick too."""
