@@ -91,7 +91,7 @@ NATIVE_SIM = ["sim/timeline", "sim/wires"]
 ALLOWED = frozenset(
     """
     abc array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib heapq
-    ipaddress itertools math msgspec re struct typing xxhash
+    ipaddress itertools math msgspec re struct typing weakref xxhash
     """.split()  # noqa: SIM905
 )
 ALLOWED_C = frozenset(

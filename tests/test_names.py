@@ -14,7 +14,7 @@ RETIRED = [
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
     (r"folders?", "directory", 257),
-    (r"damage[ds]?", "corrupt", 31),
+    (r"damage[ds]?", "corrupt", 30),
     (r"processors?", "core, CPU", 8),
     (r"figures", "metrics", 3),
     (r"round numbers?", "GC epoch", 4),
