@@ -185,3 +185,14 @@ def test_a_touch_keeps_a_sibling_that_had_expired_for_its_read():
         "key A:put,via=2/1,ttl_ms=300 A>2 wait:150 2>0 B:touch,r=1 B>0 wait:150 C:put 0~B D:touch drop:B"
     )
     assert replay(schedule) == []
+
+
+def test_updates_that_bypass_the_home_may_be_siblings_only_in_format_4():
+    assert replay(Schedule.parse("key,format4 C:update D:update,via=1/2")) == []
+    assert len(played("key C:update D:update,via=1/2").history.reads[-1].shown) == 1
+
+
+def test_a_retried_overwrite_may_lose_if_its_client_has_the_wrong_time():
+    calls = "key B:put B>0 0>1 1~0 0~B wait:1000 F:overwrite,{} hedge:F F>1"
+    assert [one.name for one in replay(Schedule.parse(calls.format("behind")))] == ["retried-overwrite"]
+    assert replay(Schedule.parse(calls.format("r=2"))) == []

@@ -152,6 +152,7 @@ class OrdinaryCall(LibraryCall):
             region=self.region,
             value=value if isinstance(value, bytes) else None,
             lag_ns=self.begin.away_ms * MS,
+            has_wrong_time=self.begin.behind,
         )
         self.scene.history.writes.append(write)
         return write

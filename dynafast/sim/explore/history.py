@@ -23,6 +23,7 @@ class TrialWrite:
         refused: the client was told that nothing was written.
         region: that of the client.
         lag_ns: by how much the time of its client has lagged. A TTL counts from that time.
+        has_wrong_time: its client has missed a step of the cluster's time.
         follows: the writes before it in its Redis pipeline.
     """
 
@@ -41,6 +42,7 @@ class TrialWrite:
     region: int = 0
     value: bytes | None = None
     lag_ns: int = 0
+    has_wrong_time: bool = False
     follows: "tuple[TrialWrite, ...]" = ()
 
     @property

@@ -120,10 +120,10 @@ class _Oracle:
 
     def _is_ordered(self, first: TrialWrite, second: TrialWrite) -> bool:
         """Whether *second*, which began after *first* was acknowledged, must count as the later one."""
+        if second.overwrite and second.retried and RETRIED_OVERWRITE in self.exceptions:
+            return self._is_clearly_later(second, first) and not second.has_wrong_time  # its timestamp decides
         if self._is_clearly_later(second, first):
             return True
-        if second.overwrite and second.retried and RETRIED_OVERWRITE in self.exceptions:
-            return False
         return _quorums_meet(first, second) and (first.overwrite or second.overwrite)
 
     def _is_clearly_later(self, second: TrialWrite, first: TrialWrite) -> bool:

@@ -87,6 +87,7 @@ class Trial:
         self._steps: list[Step] = []
         self._step_ns = max(1, setup.step_us) * US
         self._steps_left = STEPS_MAX
+        self._bypasses_home = False
         self.cluster.prepare(setup)
         self._narrator, self._log = Narrator(self._scene, self.object_key), log
 
@@ -123,7 +124,7 @@ class Trial:
                 self._log(format_exc())
             return [Finding("core-raises", repr(error))]
         self.is_sound = True
-        of_updates = None if self.cluster.is_disturbed else judge_updates(self.history)
+        of_updates = None if self.cluster.is_disturbed or self._bypasses_home else judge_updates(self.history)
         findings = [finding for finding in (judge(self.history), of_updates, self._check_laws()) if finding is not None]
         return [in_format_4(self.history, finding) for finding in findings] if self.setup.format4 else findings
 
@@ -176,6 +177,7 @@ class Trial:
 
     def _begin(self, begin: Begin) -> None:
         self._begun.add(begin.client)
+        self._bypasses_home |= self.setup.format4 and bool(begin.via)  # only later formats relay updates there
         if begin.ahead:
             self.history.rank_error_ns = AHEAD_MS * MS
         if begin.kind in REDIS_KINDS:
