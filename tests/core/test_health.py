@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dynafast._ext.wire.resp import WINDOW_MAX
+from dynafast.core.health.failure_detector import HOPELESS_NS
 from dynafast.core.health.monitor import Fault, HealthMonitor
 from dynafast.core.health.outliers import WINDOW, Outliers
 from dynafast.core.health.readiness import Readiness
@@ -360,6 +361,17 @@ def test_every_node_names_a_slow_one_and_its_sentinel_clients_leave():
     assert slow_names(cluster, 1) == []
 
 
+@pytest.mark.parametrize(("silences", "slow"), [(1, []), (2, ["n0"])], ids=["one outage", "two in a row"])
+def test_a_node_that_is_too_slow_to_keep_its_connections_is_named(silences, slow):
+    cluster = with_ports(3)
+    for _ in range(silences):
+        cut(cluster, 0, [1, 2])
+        run_ms(cluster, HOPELESS_NS // MS + 1_500)
+        heal(cluster)
+        run_ms(cluster, 1_200)
+    assert slow_names(cluster, 1) == slow
+
+
 @pytest.mark.parametrize("links", [["01"], ["01", "12", "20"]], ids=["one link", "all links"])
 def test_slow_links_alone_make_no_node_slow(links):
     cluster = with_ports(3)
@@ -377,8 +389,21 @@ def test_slow_links_alone_make_no_node_slow(links):
         ({"a1": [1], "b1": [200, 200, 200, 200, 600]}, ["b1"]),
         ({"a1": [1], "b1": [200, 500], "b2": [200, 600]}, []),
         ({"a1": [1], "a2": [1] * 30 + [5000]}, []),
+        ({"a1": [1], "a2": [1] * 29 + [900] * 3}, []),
+        ({"a1": [1], "a2": [1] * 30 + [1500] * 2}, ["a2"]),
+        ({"a1": [1] * 31 + [1500], "a2": [1] * 30 + [1500] * 2}, []),
     ],
-    ids=["slow", "distant", "distant and slow", "lossy", "congested zone", "one pause"],
+    ids=[
+        "slow",
+        "distant",
+        "distant and slow",
+        "lossy",
+        "congested zone",
+        "one pause",
+        "three short pauses",
+        "two long delays",
+        "long delays everywhere",
+    ],
 )
 def test_peers_are_compared_within_their_zone(times_ms, slow):
     entry, outliers = Cluster(1).members[0].node.cluster.own, Outliers()

@@ -241,6 +241,7 @@ class FailureDetector(BackgroundTask):
             )
         if silence_ns > HOPELESS_NS and peer.link is not None and not peer.link.closing:
             self.runner.trace("peer.silent", peer=peer.name)
+            self.runner.component(HealthMonitor).outliers.record_silence(peer.id, silence_ns, now_ns)
             peer.link.close()
 
     def _send(self, watch: PeerWatch, now_ns: int) -> None:

@@ -6,6 +6,10 @@ no other. So a distant zone has no outliers, and neither has a cluster in which 
 
 Load is no fault either, since it would follow the clients to the next node. Each response says for how long its sender
 has been busy with requests, and a delay that this explains does not count against the sender.
+
+Only one heartbeat to a peer is in flight, so the slowest peers give the fewest samples. Two rules keep them from being
+the last to be found. A very long delay counts twice. A heartbeat that is given up with its connection counts too, and
+the peer's times outlive that connection.
 """
 
 from collections import deque
@@ -16,6 +20,7 @@ from dynafast.core.cluster.entries import Entry
 
 WINDOW = 32  # heartbeats
 LATE_COUNT = 4  # late heartbeats in the window that make a peer an outlier. One pause delays only one.
+VERY_LATE_NS = 1_000_000_000  # a longer delay counts twice
 LATE_MIN_NS = 100_000_000  # a heartbeat is late if its delay is above this,
 LATE_FACTOR = 4  # and above this many times the median of comparable peers
 STAY_NS = 15_000_000_000  # a peer remains slow for this long after it last stood out
@@ -28,6 +33,7 @@ class _RoundTrips:
     recent_ns: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))
     busy_ns: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))  # the peer's, around each of those
     busy_total_ns: int = 0
+    kept_until_ns: int = 0  # even without a connection
 
     def unexplained_ns(self) -> list[int]:
         """Return the recent times, without those for which the peer was busy for most of the delay."""
@@ -58,15 +64,23 @@ class Outliers:
             trips.busy_ns[-1] += busy_ns
         trips.busy_ns.append(busy_ns)
 
+    def record_silence(self, peer: bytes, waited_ns: int, now_ns: int) -> None:
+        """Note that a connection is closed because its heartbeat has had no response for *waited_ns*."""
+        trips = self._trips.get(peer)
+        if trips is not None:
+            self.record(peer, waited_ns, trips.busy_total_ns)
+            trips.kept_until_ns = now_ns + STAY_NS
+
     def was_late(self, peer: bytes) -> bool:
         """Whether a peer has lately responded late. More frequent heartbeats then show sooner whether it is slow."""
         trips = self._trips.get(peer)
         return trips is not None and max(trips.recent_ns) > trips.best_ns + LATE_MIN_NS
 
     def judge(self, connected: Iterable[Entry], now_ns: int) -> None:
-        """Compare the *connected* peers on other hosts with each other, and forget the times of all others."""
+        """Compare the *connected* peers on other hosts with each other, and forget the peers that are gone."""
         peers = [peer for peer in connected if peer.id in self._trips]
-        trips = self._trips = {peer.id: self._trips[peer.id] for peer in peers}
+        silent = {id: trips for id, trips in self._trips.items() if now_ns < trips.kept_until_ns}
+        trips = self._trips = silent | {peer.id: self._trips[peer.id] for peer in peers}
         peers = [peer for peer in peers if len(trips[peer.id].recent_ns) >= LATE_COUNT]
         best_ns: dict[str, int] = {}
         for peer in peers:
@@ -75,7 +89,9 @@ class Outliers:
 
         def delay_ns(peer: Entry, times_ns: Collection[int], count: int) -> int:
             """Return the delay that *count* of a peer's round-trip times have reached."""
-            return sorted(times_ns)[-count] - best_ns[peer.zone] if len(times_ns) >= count else 0
+            delays_ns = [took_ns - best_ns[peer.zone] for took_ns in times_ns]
+            delays_ns += [late_ns for late_ns in delays_ns if late_ns > VERY_LATE_NS]
+            return sorted(delays_ns)[-count] if len(delays_ns) >= count else 0
 
         self.slow = {id: until_ns for id, until_ns in self.slow.items() if now_ns < until_ns}
         late = [peer for peer in peers if delay_ns(peer, trips[peer.id].recent_ns, LATE_COUNT) > LATE_MIN_NS]
