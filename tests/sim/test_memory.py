@@ -10,7 +10,8 @@ from dynafast.sim.run import simulate
 
 def count_nodes():
     gc.collect()
-    return sum(isinstance(one, Node) for one in gc.get_objects())
+    # `isinstance` would wake the lazy objects that other tests have left, such as Django's.
+    return sum(issubclass(type(one), Node) for one in gc.get_objects())
 
 
 def test_nodes_that_have_run_redis_commands_are_freed():

@@ -28,6 +28,7 @@ def data(tmp_path):
 def store(data):
     """A store whose WAL has the only copy of a write in each of two families."""
     store = RocksStore(data)
+    await_first_cleanup(data)
     store.write(Batch([(Family.OBJECTS, b"early", b"1"), (Family.HINTS, b"early", b"2")]))
     store.sync()
     yield store
@@ -38,6 +39,11 @@ def store(data):
 def syncer(store):
     with closing(store.syncer()) as syncer:
         yield syncer
+
+
+def await_first_cleanup(data):
+    """Wait until a new database has deleted its first MANIFEST, which it does in the background."""
+    wait_until(lambda: len(list(data.glob("MANIFEST-*"))) == 1, "RocksDB deletes its first MANIFEST")
 
 
 def logs(data):
@@ -209,6 +215,7 @@ def test_an_idle_store_notices_a_move(store, data, tmp_path):
 def test_closing_leaves_another_directory_at_the_path_alone(data):
     with Child(data) as child:
         child.ask("open")
+        await_first_cleanup(data)
         child.ask("put", "key", "1")
         original = replace_by_copy(data)
         (data / "000002.sst").write_bytes(b"of another store")
