@@ -5,7 +5,8 @@
 """
 
 from collections import Counter
-from typing import Any, NamedTuple, cast
+from dataclasses import dataclass
+from typing import Any, cast
 
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.errors import CorruptRecordError
@@ -23,12 +24,14 @@ LOOKS_TO_CATCH_UP = 10  # in so many looks, a node hears the clocks of its regio
 REPORT_DELAY_MS = 5000  # a report that is older does not count, and a younger one understates a clock by its age
 
 
-class _Missing(NamedTuple):
+@dataclass(slots=True)
+class _Missing:
     """An acknowledged write that a region has not been seen to have."""
 
     history: KeyHistory
     write: Write
     region: int
+    expiry: int | None = None  # of its record when it first became due. Later writes of the key do not extend it
 
 
 class RegionWatch:
@@ -58,6 +61,9 @@ class RegionWatch:
         self._note_restarts()
         self._missing = [one for one in self._missing if not (one.write.refused or self._has_arrived(one))]
         due = [one for one in self._missing if self._is_promised(one) and self._has_replica(one)]
+        for one in due:
+            if one.expiry is None:
+                one.expiry = self._record_expiry(one)
         for host in hosts if due else ():
             rows = cast(list[dict[str, Any]], host.node.runner.component(RegionLag).metrics()["regions"])
             for one in due:
@@ -104,14 +110,18 @@ class RegionWatch:
         if any(loss.host in members and loss.took(one.write) for loss in losses):
             return False
         now = self._sim.clocks.latest_time()
+        return all(expiry is not None and expiry > now for expiry in (one.expiry, self._record_expiry(one)))
+
+    def _record_expiry(self, one: _Missing) -> int | None:
+        """Return the expiry of a member's record that covers a write, or None if no member has one."""
         for host in self._sim.hosts:
             try:
                 data = host.disk.present(stored_as(one.history.key))
             except CorruptRecordError:
                 continue
             if data is not None and _covers(host.disk.context(stored_as(one.history.key)) or {}, one.write):
-                return record_of(data).expiry() > now
-        return False
+                return record_of(data).expiry()
+        return None
 
     # ---- the time
 
