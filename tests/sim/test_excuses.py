@@ -98,6 +98,20 @@ def test_an_expired_overwrite_beats_no_write_that_one_of_its_replicas_took_later
 
 
 @pytest.mark.parametrize(
+    ("clock_error_s", "at", "expected"), [(7200, "c", {"disjoint-quorums"}), (7200, "bc", None), (0, "c", None)]
+)
+def test_an_overwrite_may_inherit_a_rank_from_a_wrong_system_clock(clock_error_s, at, expected):
+    history = new_history()
+    history.clocks.system_clock_set("c", clock_error_s * SECOND)
+    put = begin(history, overwrite=False)
+    put.rank = put.sent + from_ms(7200 * 1000)
+    finish(history, put, at=at, strict=False)
+    overwrite = finish(history, begin(history, seen=put.bit), at=at, strict=False)
+    finish(history, begin(history, overwrite=False), at="ab")
+    assert needed(history, overwrite) == expected
+
+
+@pytest.mark.parametrize(
     ("old", "overwrite", "expected"), [(True, True, {"crossed-in-format-4"}), (False, True, None), (True, False, None)]
 )
 def test_crossed_writes_may_be_lost_only_in_format_4_and_beside_an_overwrite(old, overwrite, expected):

@@ -263,7 +263,9 @@ class KeyHistory:
                 write.copies.add(copy)
                 write.stored_ns = self.now
                 self.clocks.refresh()
-                if write.overwrite or not self.clocks.is_calm(write.started_ns):  # overwrites may inherit its rank
+                # Overwrites may inherit its rank, which an unverified node may have taken from its system clock.
+                self._stored_time = max(self._stored_time, min(write.rank, self.clocks.fastest_system_time()))
+                if write.overwrite or not self.clocks.is_calm(write.started_ns):
                     write.stored_time = self._stored_time = max(self._stored_time, time + from_ms(2))
         self._overwrites_at[host] = overwrites
 
