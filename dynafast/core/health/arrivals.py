@@ -62,11 +62,10 @@ class Arrivals:
         self._reachable: list[Peer] = []  # at the checkpoints
         self._checkpoints: deque[_Checkpoint] = deque()
 
-    def set_members(self, peers: list[Peer], now_ns: int) -> None:
-        """Take the present members of the region."""
+    def set_members(self, peers: list[Peer], empty_until_ns: int, now_ns: int) -> None:
+        """Take the present members of the region. If it had none, that is certain only up to *empty_until_ns*."""
         if not self.members and self._started_ns is not None:
-            # The region has been empty until now.
-            self.complete_ns = now_ns
+            self.complete_ns = empty_until_ns
         if self._started_ns is None:
             self._started_ns = now_ns
         if self._lacks_a_member(peers):

@@ -12,6 +12,8 @@ A region's lag is the largest among its nodes, apart from unreachable ones whose
 upper bound: heartbeats alone keep it near half a second. Each node saves what it knows of all regions, so that a
 restart does not reset their lag, and a new node begins with what its peers know.
 Module `takeovers` covers seats that move.
+
+An empty region sends no evidence, and may be opened at any time. So it counts as empty only up to the last gossip.
 """
 
 from collections.abc import Callable
@@ -25,6 +27,7 @@ from dynafast.core.cluster.heartbeats import ping_period_ns
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.arrivals import LONG_AGO_NS, Arrivals, Evidence
 from dynafast.core.health.takeovers import Takeovers
+from dynafast.core.membership.gossip import Gossip
 from dynafast.messages import Heartbeat
 from dynafast.protocol import Status, is_uint
 from dynafast.storage.interface import Batch, Family
@@ -88,7 +91,7 @@ class RegionLag(BackgroundTask):
             if arrivals.members and not peers:
                 for other in self._arrivals.values():
                     other.take_over(arrivals, self.runner.now_ns)
-            arrivals.set_members(peers, self.runner.now_ns)
+            arrivals.set_members(peers, self._empty_until_ns(), self.runner.now_ns)
         if self.cluster.facts.regions:
             self._note_takeovers(partitions)
 
@@ -125,6 +128,10 @@ class RegionLag(BackgroundTask):
                 self._take_ages(peer, evidence, ages, requested_ns)
                 arrivals.update(self._least_copies(region), self.runner.now_ns)
         self._close_own_takeovers(self.runner.now_ns)
+
+    def _empty_until_ns(self) -> int:
+        """Return up to when this node knows that the regions without members had none."""
+        return self.runner.component(Gossip).compared_ns or LONG_AGO_NS
 
     def _least_copies(self, region: int) -> int:
         """Return how many hosts of a region are sure to serve each write that it has acknowledged.
@@ -240,7 +247,7 @@ class RegionLag(BackgroundTask):
         """Return up to when this node has the writes of all other regions."""
         if not self._started_ns:
             return self._remembered_ns(self.cluster.region)
-        times = [arrivals.complete_ns for arrivals in self._arrivals.values() if arrivals.members]
+        times = [one.complete_ns if one.members else self._empty_until_ns() for one in self._arrivals.values()]
         return max(min(times, default=self.runner.now_ns), self._remembered_ns(self.cluster.region))
 
     def _region_complete_ns(self, region: int) -> int:

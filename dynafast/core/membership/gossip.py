@@ -35,10 +35,15 @@ TELL_MS = 1_000  # for a peer to confirm a removal
 
 
 class Gossip(BackgroundTask):
-    """One node's part in gossip."""
+    """One node's part in gossip.
+
+    Attributes:
+        compared_ns: when this node last had all entries that some peer had, or had no peer; 0: not since its start.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.compared_ns = 0
         self._quick_left = 0  # how many of the next exchanges are quick ones
         self._quick_period_ns = QUICK_PERIOD_NS
         self._exchange_ns = 0  # when the last exchange began
@@ -63,6 +68,8 @@ class Gossip(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Begin an exchange with a random peer if one is due."""
+        if len(self.cluster.view.peers) == 1:
+            self.compared_ns = now_ns
         if now_ns >= self._next_exchange_ns:
             self._next_exchange_ns = now_ns + (self._quick_period_ns if self._quick_left else PERIOD_NS)
             self._quick_period_ns = QUICK_PERIOD_NS
@@ -160,10 +167,12 @@ class Gossip(BackgroundTask):
         self.runner.ask_all(requests, TELL_MS, told)
 
     def _compare_hashes(self, peer: Peer) -> None:
+        asked_ns = self.runner.now_ns
+
         def done(result: GossipResponse | None, _error: DynafastError | None) -> None:
             if result is not None and result.get("same"):
                 self.cluster.save_entries()
-                self.runner.component(Incarnations).heard()
+                self._note_comparison(asked_ns)
             elif peer.link is not None:
                 self._exchange([peer])
 
@@ -172,21 +181,27 @@ class Gossip(BackgroundTask):
         self.runner.call(peer, request, RESPONSE_MS, done, routine=True)
 
     def _exchange(self, peers: list[Peer], then: Callable[[], None] = lambda: None) -> None:
+        asked_ns = self.runner.now_ns
+
         def heard(peer: Peer, result: GossipResponse | None, _error: DynafastError | None) -> None:
-            self.runner.admission.absorb(partial(self._take_differences, peer, result))
+            self.runner.admission.absorb(partial(self._take_differences, peer, result, asked_ns))
 
         membership = self.cluster.membership
         request = messages.Gossip({"digests": membership.digests(), "removed": membership.removed_hash})
         self.runner.ask_all(dict.fromkeys(peers, request), RESPONSE_MS, lambda _responses: then(), heard=heard)
 
-    def _take_differences(self, peer: Peer, result: GossipResponse | None) -> None:
+    def _take_differences(self, peer: Peer, result: GossipResponse | None, asked_ns: int) -> None:
         if result is None:
             return  # a later exchange asks again
         self._take(result.get("entries", []))
-        self.runner.component(Incarnations).heard()
+        self._note_comparison(asked_ns)
         known = self.cluster.membership.entries
         if wanted := [known[id].to_wire() for id in result.get("want", []) if id in known]:
             self.runner.call(peer, messages.Gossip({"entries": wanted}), RESPONSE_MS)
+
+    def _note_comparison(self, asked_ns: int) -> None:
+        self.compared_ns = max(self.compared_ns, asked_ns)
+        self.runner.component(Incarnations).heard()
 
     def _take(self, entries: list[Map]) -> bool:
         taken = [Entry.from_wire(fields) for fields in entries]

@@ -84,6 +84,11 @@ BUGS = {
         UNDERSTATED,
         around(RegionLag, "_region_complete_ns", _up_to_date_if_empty),
     ),
+    "empty-region-stays-empty": Bug(
+        "node-misses-the-opening-of-a-region",
+        UNDERSTATED,
+        instead(RegionLag, "_empty_until_ns", lambda lag: lag.runner.now_ns),
+    ),
     "repair-vouches-for-hints": Bug(
         "hint-waits-while-repair-succeeds", UNDERSTATED, around(RegionLag, "_take_ages", _repair_as_sent)
     ),

@@ -214,6 +214,29 @@ def region_opens_beside_a_stale_region(cluster: ScenarioCluster) -> None:
     cluster.wait(3)
 
 
+@shaped(nodes=1, regions=2, replicas=2, r=1, w=1, distance_ms=40)
+def node_misses_the_opening_of_a_region(cluster: ScenarioCluster) -> None:
+    """A node is cut off while the west is opened. It takes the west for empty, and then hears of it late."""
+    [informed], ignorant = cluster.hosts, cluster.sim.make_host(zone="east")
+    enter(cluster.sim, ignorant, None, change=ignorant)
+    cluster.wait(10)
+    RegionWatch(cluster.sim).watch()
+    cluster.cut_off([ignorant])
+    new = cluster.sim.make_host(zone="west")
+    cluster.part([new], [ignorant])
+    enter(cluster.sim, new, None, change=new)
+    cluster.wait(10)
+    cluster.cut_off([new])
+    cluster.put(new, KEY, b"ada")
+    cluster.wait(5)
+    cluster.unite([ignorant], [informed])
+    cluster.until(lambda: len(ignorant.node.cluster.members()) == 3, "it hears of the west")
+    cluster.cut_off([ignorant])  # the other node of the east no longer covers for it
+    cluster.wait(3)
+    cluster.heal()
+    _expect_small_lag(cluster, ignorant)
+
+
 @shaped(nodes=3, regions=2, replicas=1, r=1, w=1, distance_ms=40)
 def hint_waits_while_repair_succeeds(cluster: ScenarioCluster) -> None:
     """A fallback has the only copy of a write, and the west's disk refuses it. Repair finds all replicas equal."""
