@@ -63,6 +63,10 @@ class _Speaker:
         self.gossip = Gossip(cast(ClusterState, self), cast(BackgroundRunner, self))
         self.tick_ns = rng.randrange(40 * MS, 60 * MS)
 
+    @property
+    def now_ns(self) -> int:
+        return self.world.now
+
     def linked_peers(self) -> list["_Speaker"]:
         return self.peers
 

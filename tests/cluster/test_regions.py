@@ -104,6 +104,7 @@ def test_a_region_that_is_cut_off_keeps_working_and_catches_up(two, eu, us):
 
 
 def test_operators_see_how_stale_each_region_is(two, eu):
+    eventually(lambda: all(row["lag_seconds"] is not None for row in regions(eu).values()), "new nodes know the lag")
     eventually(lambda: all(row["ready"] and row["lag_seconds"] < 2 for row in regions(eu).values()), "nothing lags")
     assert "Region us is ready: 3 of 3 hosts up, lag" in said(run(two, "status"))[1]
     with cut(two), web_of(two.addresses[0]) as page:

@@ -59,6 +59,7 @@ class RegionLag(BackgroundTask):
         super().__init__(cluster, runner)
         self.repaired_ns: Callable[[Peer], int | None] = lambda _peer: None
         self._started_ns = 0
+        self._alone_ns = 0  # when this node was last the only member
         self._next_look_ns = 0
         self._next_save_ns = 0
         self._arrivals = {region: Arrivals() for region in range(len(cluster.facts.regions))}
@@ -77,6 +78,8 @@ class RegionLag(BackgroundTask):
             self._started_ns = self._saved_ns = now_ns
             self._holders = list(self.cluster.view.holders)
             self.changed(set())
+        if len(self.cluster.view.peers) == 1:
+            self._alone_ns = now_ns
         if self._saved is not None:
             self._date_save(self._saved, now_ns)
         if self.cluster.facts.regions and self.cluster.clock.verified and now_ns >= self._next_look_ns:
@@ -131,7 +134,7 @@ class RegionLag(BackgroundTask):
 
     def _empty_until_ns(self) -> int:
         """Return up to when this node knows that the regions without members had none."""
-        return self.runner.component(Gossip).compared_ns or LONG_AGO_NS
+        return max(self._alone_ns, self.runner.component(Gossip).compared_ns) or LONG_AGO_NS
 
     def _least_copies(self, region: int) -> int:
         """Return how many hosts of a region are sure to serve each write that it has acknowledged.

@@ -38,7 +38,7 @@ class Gossip(BackgroundTask):
     """One node's part in gossip.
 
     Attributes:
-        compared_ns: when this node last had all entries that some peer had, or had no peer; 0: not since its start.
+        compared_ns: when this node last had all entries that some peer had; 0: not since its start.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -68,8 +68,6 @@ class Gossip(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Begin an exchange with a random peer if one is due."""
-        if len(self.cluster.view.peers) == 1:
-            self.compared_ns = now_ns
         if now_ns >= self._next_exchange_ns:
             self._next_exchange_ns = now_ns + (self._quick_period_ns if self._quick_left else PERIOD_NS)
             self._quick_period_ns = QUICK_PERIOD_NS
