@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from dynafast.client.counters.blocking import Counter
     from dynafast.copies.api import BackupResult, Progress, RestoreResult, TableOutcome, backup, mirror, restore
 
-__version__ = "0.5.0"
+__version__ = "0.6.0.dev0"
 
 __all__ = [
     "AccessDeniedError",

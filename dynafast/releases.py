@@ -52,6 +52,7 @@ RELEASES = {  # the oldest first
     ),
     "0.3.0": Release("3a293be7532d60c8455202a277af176f1bb7a943", 5, "GOODBYE SUBSCRIPTIONS SCRIPTS"),
     "0.4.0": Release("82efa9e60d69ca7b417fabc49f2fc1c0dff074f9", 5, "HORIZON PROMISE LOCAL_PAGE"),
+    "0.5.0": Release("6ef522a0f6783a7b9517b7691a1880907b41b20f", 5, "PROPOSE"),
 }
 
 
