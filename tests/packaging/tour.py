@@ -1,5 +1,6 @@
 """Uses each dependency of dynafast once, as a user would. It imports no package for tests.
 
+The cluster has several nodes, so that their messages pass through the dependencies too.
 Its arguments are an empty directory and a place for backups. It needs redis-server.
 """
 
@@ -7,7 +8,6 @@ import asyncio
 import base64
 import os
 import socket
-import ssl
 import subprocess
 import sys
 import urllib.request
@@ -23,18 +23,15 @@ import uvloop
 
 from dynafast import AsyncClient, tracing
 from dynafast.access import Level
-from dynafast.address import parse_address
 from dynafast.cli.main import Exit, cli, main
-from dynafast.testing import Cluster
-
-_SCRIPT = ["EVAL", "return 6 * 7", "1", "k"]
+from dynafast.testing import Cluster, Node
 
 
 def tour(folder: Path, backups: str) -> None:
     for command in cli.list_commands(None):
         assert main(["help", command]) == 0
     assert main(["get"]) == main(["serve", "--no-such-flag"]) == Exit.USAGE
-    with Cluster(1, partitions=8, keys=True, options=("--resp", "127.0.0.1:0")) as cluster:
+    with Cluster(3, partitions=8, keys=True, options=("--resp", "127.0.0.1:0")) as cluster:
         node = cluster.nodes[0]
         address, ca = f"tls://{node.address}", str(cluster.authority.folder / "authority.crt")
         token = cluster.authority.token("tour", Level.ADMIN)
@@ -70,7 +67,8 @@ def tour(folder: Path, backups: str) -> None:
             view = client.typed("tour/", dict[str, set[uuid.UUID]])
             view.put("ids", ids := {"ada": {uuid.uuid4()}})
             assert view.get("ids").value == ids
-        _run_script(node.resp, ca, token)
+        _run_script(_redis_client(node, ca, token))
+        _publish(cluster, ca, token)
         _browse(address, ca, token)
 
 
@@ -110,17 +108,31 @@ def _import_redis(folder: Path, command: Callable[..., None]) -> None:
             server.kill()
 
 
-def _run_script(address: str | None, ca: str, token: str) -> None:
-    assert address is not None
-    host, port = parse_address(address)
-    context = ssl.create_default_context(cafile=ca)
-    connection = context.wrap_socket(socket.create_connection((host, port), 60), server_hostname=host)
-    with connection, connection.makefile("rwb") as stream:
-        for words, expected in ((["AUTH", token], b"+OK"), (["SELECT", "1"], b"+OK"), (_SCRIPT, b":42")):
-            parts = "".join(f"${len(word)}\r\n{word}\r\n" for word in words)
-            stream.write(f"*{len(words)}\r\n{parts}".encode())
-            stream.flush()
-            assert (reply := stream.readline().strip()) == expected, reply
+def _redis_client(node: Node, ca: str, token: str) -> redis.Redis:
+    return redis.Redis.from_url(f"rediss://tour:{token}@{node.resp}/1", ssl_ca_certs=ca, socket_timeout=60)
+
+
+def _run_script(client: redis.Redis) -> None:
+    with client:
+        assert client.eval("return 6 * 7", 1, "k") == 42
+
+
+def _publish(cluster: Cluster, ca: str, token: str) -> None:
+    """A node must free what it has sent to its peers. Nobody stores these messages, which have 100 MB."""
+    sender, receiver = (_redis_client(node, ca, token) for node in cluster.nodes[:2])
+    with sender, receiver, receiver.pubsub() as subscription:
+        subscription.subscribe("news")
+        assert subscription.get_message(timeout=60)
+        before = _resident_kb(cluster.nodes[0])
+        for _ in range(400):
+            sender.publish("news", os.urandom(250_000))
+            assert subscription.get_message(timeout=60)
+        grown = _resident_kb(cluster.nodes[0]) - before
+    assert grown < 50_000, f"the node has grown by {grown} kB"
+
+
+def _resident_kb(node: Node) -> int:
+    return int(Path(f"/proc/{node.pid}/status").read_text().partition("RssAnon:")[2].split()[0])
 
 
 def _browse(address: str, ca: str, token: str) -> None:
