@@ -28,7 +28,7 @@ def initialise(settings: Settings) -> bytes:
     node = settings.node
     if node.replace is not None:
         raise ConfigError("--replace is for an existing cluster, and init creates a new one: use dynafast serve")
-    # `serve` tolerates an open address that the data directory remembers, so it would not raise this later.
+    # `serve` would refuse these settings, but only after the cluster has been created.
     if node.keys is None and not node.trusted_network and not is_loopback((node.advertise or node.listen).host):
         raise ConfigError(
             f"anyone who reaches {(node.advertise or node.listen).host} could read and write all data.\n"

@@ -335,7 +335,7 @@ class _Server:
         self._sockets.hurry(wanted=any(self._hurried.values()))
 
     def _check_reach(self) -> None:
-        """Refuse to serve without access control, unless the user wants that or the folder has always been served so.
+        """Refuse to serve without access control, unless the settings of this start ask for that.
 
         Raises:
             ConfigError: the node has neither keys nor a network that the user trusts. It would serve other machines, or
@@ -350,21 +350,13 @@ class _Server:
                 "this data directory was protected by TLS. Without it, anyone could read and write all data.\n"
                 "Pass --certs DIR again, or --trusted-network to turn TLS off"
             )
-        last = identity.last_address(self._store)
-        known = last is not None and not is_loopback(parse_address(last).host)
         for listener in (self._listener, *self._redis.values()):
             host = listener.getsockname()[0]
-            if is_loopback(host):
-                continue
-            if not known:
+            if not is_loopback(host):
                 raise ConfigError(
                     f"anyone who reaches {host} could read and write all data.\n"
                     "Give the node certificates (dynafast certs create, then --certs DIR), or pass --trusted-network"
                 )
-            log.warning(
-                "access.open", address=host, hint="pass --certs DIR for TLS, or --trusted-network to accept open access"
-            )
-            return
 
     async def _redis_hosts(self, advertised: str) -> dict[str, str]:
         """Return the host of each Redis port that does not listen at the *advertised* one."""

@@ -341,36 +341,29 @@ def test_a_stranger_cannot_make_a_node_keep_or_read_much(three: Cluster) -> None
         assert b"at most 16384 bytes" in stranger.recv(1000)
 
 
-def test_a_new_node_serves_other_machines_only_with_keys_or_when_told_so(tmp_path: Path) -> None:
-    port = free_address().partition(":")[2]
-    command = [
-        *COMMAND,
-        "--data",
-        str(tmp_path / "data"),
-        "--listen",
-        f"0.0.0.0:{port}",
-        "--advertise",
-        "node.invalid:0",
-    ]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 2
-    assert "--trusted-network" in done.stderr
-    assert "dynafast certs create" in done.stderr
-    process = subprocess.Popen([*command, "--trusted-network"], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-    try:
-        assert process.stdout is not None
-        assert process.stdout.readline().startswith(b"created")
-        assert process.stdout.readline().startswith(b"ready")
-        process.terminate()
-        process.communicate(timeout=30)
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)  # it served there before
-        assert process.stdout is not None
-        assert process.stdout.readline().startswith(b"ready")
-        process.terminate()
-        assert b"access.open" in process.communicate(timeout=30)[1]
-    finally:
-        process.kill()
-        process.communicate()
+@pytest.mark.parametrize("workers", [[], ["--workers", "1"]], ids=["node", "workers"])
+def test_a_node_serves_other_machines_only_with_keys_or_while_told_so(tmp_path: Path, workers: list[str]) -> None:
+    """Each start decides by itself, for each of the ports."""
+    command = [*COMMAND, "--data", str(tmp_path / "data"), "--partitions", "4", "--advertise", "node.invalid:0"]
+    command += workers
+    everywhere = "0.0.0.0:" + free_address().partition(":")[2]
+
+    def assert_refused(*options: str) -> None:
+        done = subprocess.run([*command, *options], capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode == 2
+        assert "--trusted-network" in done.stderr
+        assert "dynafast certs create" in done.stderr
+
+    assert_refused("--listen", everywhere)
+    trusting = [*command, "--listen", everywhere, "--trusted-network"]
+    with subprocess.Popen(trusting, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        try:
+            assert any(line.startswith(b"ready") for line in process.stdout)
+        finally:
+            process.terminate()
+    assert_refused("--listen", everywhere)
+    assert_refused("--listen", "127.0.0.1:0", "--redis", "0.0.0.0:0")
+    assert_refused("--listen", "127.0.0.1:0", "--resp", "0.0.0.0:0")
 
 
 def test_a_new_certificate_has_the_hosts_of_the_last_one(tmp_path: Path) -> None:

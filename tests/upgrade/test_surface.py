@@ -11,6 +11,8 @@ from tests.upgrade.log_fields import log_fields, losses
 from tests.upgrade.surface import breaks, describe, signature_of
 
 SNAPSHOTS = sorted(Path(__file__).with_name("saved").glob("*/surface.json"))
+# A node refuses to start in the state that this event reported.
+IMPOSSIBLE_EVENTS = {"access.open"}
 
 
 @pytest.mark.parametrize("snapshot", SNAPSHOTS, ids=lambda path: path.parent.name)
@@ -23,7 +25,7 @@ def test_log_events_keep_their_fields() -> None:
     saved = sorted(Path(__file__).with_name("saved").glob("*/log-fields.json"))
     assert saved
     for snapshot in saved:
-        assert losses(json.loads(snapshot.read_text()), present) == [], snapshot.parent.name
+        assert set(losses(json.loads(snapshot.read_text()), present)) <= IMPOSSIBLE_EVENTS, snapshot.parent.name
 
 
 def test_a_lost_event_or_field_is_noticed() -> None:

@@ -196,14 +196,6 @@ def _hash_of(entry: Entry) -> int:
     return xxh3_64_intdigest(dumps(entry.to_wire()))
 
 
-def last_address(store: Store) -> str | None:
-    """Return the address that the node had when it last ran; None for a new data directory."""
-    known = load(store)
-    if known is None:
-        return None
-    return next((entry.address for entry in load_entries(store) if entry.id == known.node), None)
-
-
 def save_removal(store: Store) -> None:
     """Remember that the node of this directory was removed from its cluster. The caller syncs."""
     batch = Batch()
