@@ -7,7 +7,6 @@ raises `ConfigError`, which names the setting, the allowed values and the value 
 May not: read any file but the TOML file that it is told to read.
 """
 
-import codecs
 import json
 import os
 import re
@@ -28,7 +27,6 @@ from dynafast.limits import (
     SEATS_MAX_COUNT,
     WEIGHT_MAX,
 )
-from dynafast.paths import with_home
 from dynafast.protocol import LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
 from dynafast.wording import parse_duration
 
@@ -431,14 +429,12 @@ class Setting:
 class Settings:
     """All settings that ``dynafast serve`` was given.
 
-    ``sources`` has an entry for every name in `SETTINGS`. ``warnings`` are about values that may not mean what the user
-    thinks.
+    ``sources`` has an entry for every name in `SETTINGS`.
     """
 
     node: NodeConfig
     cluster: ClusterWish
     sources: Mapping[str, Setting]
-    warnings: tuple[str, ...] = ()
 
     def effective(self, cluster: ClusterConfig, *, name: str, host: str, advertise: Address) -> dict[str, Setting]:
         """Return every setting with the value that is in force on a running node.
@@ -568,13 +564,12 @@ def read_file(path: Path) -> dict[str, object]:
     import tomllib  # here: most nodes have no config file and need no parser
 
     try:
-        data = path.read_bytes()
-        text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+        text = path.read_bytes().decode("utf-8-sig")
         found = tomllib.loads(text)
     except OSError as error:
         raise ConfigError(f"config file {path} cannot be read: {error.strerror}") from error
     except UnicodeDecodeError as error:
-        raise ConfigError(f"config file {path} is not valid TOML: {error}. Save it as UTF-8") from error
+        raise ConfigError(f"config file {path} has another encoding than UTF-8: save it as UTF-8") from error
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(f"config file {path} is not valid TOML: {error}{_lookalike(text, str(error))}") from error
     for setting, preferred in _PREFERRED.items():
@@ -603,8 +598,7 @@ def load(flags: Mapping[str, object], *, environ: Mapping[str, str], file: Path 
     """
     if file is None and environ.get("DYNAFAST_CONFIG"):
         file = Path(environ["DYNAFAST_CONFIG"])
-    in_file = {} if file is None else read_file(with_home(file))
-    warnings: list[str] = []
+    in_file = {} if file is None else read_file(Path(os.path.expanduser(file)))
     values: dict[str, Any] = {}
     sources: dict[str, Setting] = {}
     defaults = {field.name: field.default for field in fields(NodeConfig)}
@@ -627,20 +621,8 @@ def load(flags: Mapping[str, object], *, environ: Mapping[str, str], file: Path 
         except ConfigError as error:
             raise ConfigError(f"{error} (from {place})") from None
         if isinstance(values[name], Path):
-            values[name] = with_home(str(given))
-            warnings += _literal_home(name, str(given))
+            values[name] = Path(os.path.expanduser(str(given)))
         sources[name] = Setting(value=_plain(values[name]), source=source)
     if "data" not in values:
         raise ConfigError("data must be given: --data DIR, DYNAFAST_DATA, or data in the config file")
-    return replace(_settings(values, sources), warnings=tuple(warnings))
-
-
-def _literal_home(setting: str, path: str) -> list[str]:
-    """Return a warning if `with_home` has left the ``~`` of a path alone, because that path exists."""
-    meant = os.path.expanduser(path)
-    if meant == path or not os.path.lexists(path):
-        return []
-    return [
-        f"{names_of(setting)[0]} is {os.path.abspath(path)}, because that exists, and not {meant}. "
-        "To use the home directory, stop the node and move it there"
-    ]
+    return _settings(values, sources)

@@ -3,14 +3,12 @@
 Only nodes check its signature, so this can refuse a request, but never allow one.
 """
 
-import codecs
 import os
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 
 from dynafast.errors import AccessDeniedError, ConfigError
-from dynafast.paths import with_home
 
 FILE_MAX = 1 << 20  # bytes that are read of a token's file
 
@@ -24,18 +22,17 @@ def read_token(text: str | None) -> str | None:
     """Return the token of an option or a variable: its text, or the content of the file of ``@FILE``.
 
     Raises:
-        ConfigError: the file cannot be read.
+        ConfigError: the file cannot be read, or is not UTF-8.
     """
     if text is None or not text.startswith("@"):
-        return text and bare_token(text)
+        return text
     try:
-        with with_home(text[1:]).open("rb") as file:
-            data = file.read(FILE_MAX)
+        with open(os.path.expanduser(text[1:]), "rb") as file:
+            return file.read(FILE_MAX).decode("utf-8-sig").strip()
     except OSError as error:
         raise ConfigError(f"{text[1:]!r} cannot be read: {error.strerror}") from error
-    # PowerShell redirects output in UTF-16.
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace").strip()
+    except UnicodeDecodeError:
+        raise ConfigError(f"the token file {text[1:]!r} has another encoding than UTF-8: save it as UTF-8") from None
 
 
 class _TokenFile:
@@ -54,7 +51,7 @@ class _TokenFile:
 
 def renewable_token(text: str | None) -> str | Callable[[], str] | None:
     """Do as `read_token`. For a regular file, return a function that reads it again, in case it was renewed."""
-    if text is not None and text.startswith("@") and os.path.isfile(with_home(text[1:])):
+    if text is not None and text.startswith("@") and os.path.isfile(os.path.expanduser(text[1:])):
         return _TokenFile(text)
     return read_token(text)
 

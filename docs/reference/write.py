@@ -86,8 +86,8 @@ def _settings() -> str:
         "Settings of `dynafast serve`, in order of precedence: flag, environment variable, the TOML file named by\n"
         "`--config` or `DYNAFAST_CONFIG`, default. `dynafast status --config` shows a running node's settings and\n"
         "their sources; `--explain` adds their meanings.\n\n"
-        "A path may begin with `~`, for the home directory. If the path exists as it is written, under a directory\n"
-        "called `~`, the node uses that and warns. Every command warns of a variable whose name is a near miss of\n"
+        "A path may begin with `~`, for the home directory. The TOML file must be in UTF-8.\n"
+        "Every command warns of a variable whose name is a near miss of\n"
         "one of ours, such as `DYNAFAST_REPLICA`.\n\n"
         + _table(("flag, variable, name in the file", "meaning, value", "default"), *rows)
     )

@@ -1,5 +1,6 @@
 """``dynafast certs``: creates a CA, and issues certificates for nodes and tokens for clients."""
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,6 @@ from dynafast.cli.durations import Duration
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import note, print_table, warn
 from dynafast.errors import ConfigError
-from dynafast.paths import with_home
 from dynafast.security.authority import AUTHORITY, DAYS_MAX, NODE_DAYS, OLD, RETIRED, TOKEN_DAYS, Authority
 from dynafast.security.certificates import WITHDRAWN
 
@@ -24,7 +24,7 @@ _folder = click.option(
     metavar="DIR",
     type=click.Path(path_type=Path),
     envvar="DYNAFAST_AUTHORITY",
-    callback=lambda _ctx, _param, path: path and with_home(path),
+    callback=lambda _ctx, _param, path: path and Path(os.path.expanduser(path)),
     default=Path("keys"),
     show_default=True,
     help="The CA directory, from dynafast certs create. Also set by DYNAFAST_AUTHORITY.",

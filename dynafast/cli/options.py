@@ -19,7 +19,6 @@ from dynafast.cli.region_notice import telling_of_regions
 from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
 from dynafast.limits import SEATS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
-from dynafast.paths import with_home
 from dynafast.tokens import renewable_token as renewable_token
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
@@ -149,7 +148,7 @@ def read_value(text: str) -> bytes:
                 raise click.UsageError("'-' reads stdin, which is closed")
             value = sys.stdin.buffer.read(VALUE_MAX + 1)
         elif text.startswith("@"):
-            with with_home(text[1:]).open("rb") as file:
+            with open(os.path.expanduser(text[1:]), "rb") as file:
                 value = file.read(VALUE_MAX + 1)
         else:
             value = os.fsencode(text)

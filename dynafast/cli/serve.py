@@ -1,7 +1,7 @@
 """``dynafast serve`` and ``init``: collect the settings, and run a node or create a cluster with them."""
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +9,6 @@ import click
 
 from dynafast.cli.addresses import last_address
 from dynafast.cli.main import Exit
-from dynafast.cli.output import warn
 from dynafast.config import OPTIONS, Settings, default_of, load, names_of
 from dynafast.errors import RefusedError
 
@@ -33,13 +32,6 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
     return command
 
 
-def _load(flags: Mapping[str, object], config: Path | None) -> Settings:
-    settings = load(flags, environ=os.environ, file=config)
-    for warning in settings.warnings:
-        warn(warning)
-    return settings
-
-
 @click.command()
 @_setting_options
 @_config_option
@@ -52,7 +44,7 @@ def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) 
     Each setting comes from the first of these that has it: the flag, an environment variable (DYNAFAST_ZONE for
     --zone), the file of --config, the default.
     """
-    settings = _load(flags, config)
+    settings = load(flags, environ=os.environ, file=config)
     try:
         _serve(settings)
     except RefusedError as error:
@@ -88,7 +80,7 @@ def init(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -
     Run it once, on one node, with that node's settings for serve. Every node can then be started with --join, so that
     none creates a second cluster if it finds its data directory empty. It refuses if a node of --join responds.
     """
-    settings = _load(flags, config)
+    settings = load(flags, environ=os.environ, file=config)
     from dynafast.net.creation import initialise  # here: --help and a bad setting need not wait for RocksDB
 
     click.echo(f"created cluster {initialise(settings).hex()}")

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from dynafast.address import DEFAULT_ADDRESS, parse_address, split_addresses
 from dynafast.errors import ConfigError
-from dynafast.paths import with_home
 from dynafast.security.filter import Filter
 from dynafast.tokens import renewable_token
 
@@ -59,4 +58,4 @@ def read_addresses(
     from dynafast.security.certificates import client_tls  # here: most clients of a trusted network need no ssl
 
     plain = [address.strip().removeprefix(SCHEME) for address in given]
-    return plain, client_tls(with_home(ca))
+    return plain, client_tls(Path(os.path.expanduser(ca)))

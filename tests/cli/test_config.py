@@ -232,10 +232,9 @@ def test_the_certificate_directory_has_two_names(tmp_path: Path, name: str) -> N
     assert serve.make_context("serve", [f"--{name}", "from-flag"]).params["keys"] == "from-flag"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
-def test_a_file_may_have_a_byte_order_mark_and_any_space_in_texts_and_comments(tmp_path, encoding):
+def test_a_file_may_have_a_byte_order_mark_and_any_space_in_texts_and_comments(tmp_path):
     file = tmp_path / "node.toml"
-    file.write_text('\ufeffdata = "a\xa0b" #\xa0here\r\n', encoding)
+    file.write_text('\ufeffdata = "a\xa0b" #\xa0here\r\n', "utf-8")
     assert load({}, environ={}, file=file).node.data == Path("a\xa0b")
 
 

@@ -11,7 +11,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 import dynafast
 from dynafast.cli.variables import KNOWN, near_misses
-from dynafast.config import Settings, load
+from dynafast.config import load
 from dynafast.security.authority import Authority
 from dynafast.tokens import read_token, renewable_token
 from tests.sources import ROOT
@@ -69,35 +69,31 @@ def test_a_command_warns_of_a_variable_and_still_runs(node, run, monkeypatch):
 def test_a_tilde_is_the_home_directory_in_every_source(home):
     (home / "node.toml").write_text('data = "~/data"\n')
     settings = load({}, environ={"DYNAFAST_CONFIG": "~/node.toml", "DYNAFAST_CERTS": "~/certs"})
-    assert (settings.node.data, settings.node.keys, settings.warnings) == (home / "data", home / "certs", ())
+    assert (settings.node.data, settings.node.keys) == (home / "data", home / "certs")
     assert settings.sources["data"].value == str(home / "data")
     assert load({"data": "~/other"}, environ={}).node.data == home / "other"
     assert load({"data": "~no-such-user"}, environ={}).node.data == Path("~no-such-user")
 
 
-def test_a_data_directory_under_a_literal_tilde_is_still_found(home, run):
-    options = ["--listen", "127.0.0.1:0", "--partitions", "4"]
-    assert run("init", "--data", "./~/data/", *options).status == 0
-    (home / "data").mkdir()
-    settings = load({"data": "~/data"}, environ={})
-    assert settings.node.data == Settings.from_json(settings.to_json()).node.data == Path("~/data")
-    again = run("init", "--data", "~/data", *options)
-    assert again.status != 0, "it has found the cluster"
-    assert f"data is {Path.cwd()}/~/data, because that exists, and not {home}/data" in again.err
-    assert list((home / "data").iterdir()) == []
+def test_a_directory_that_is_called_tilde_does_not_change_that(home):
+    Path("~/data").mkdir(parents=True)
+    assert load({"data": "~/data"}, environ={}).node.data == home / "data"
+    assert load({"data": "./~/data"}, environ={}).node.data == Path("~/data")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_token_file_may_have_a_byte_order_mark(home, encoding):
     (home / "token").write_text("a.b.c\r\n", encoding=encoding)
     assert read_token("@~/token") == renewable_token("@~/token")() == "a.b.c"
 
 
-def test_so_may_a_token_that_was_read_from_such_a_file(home):
-    authority = Authority.create(home / "ca")
-    assert read_token("\ufeffa.b.c") == "a.b.c"
-    with dynafast.Client("tls://127.0.0.1:1", ca=authority.folder / "authority.crt", token="\ufeffa.b.c") as client:
-        assert client._core.token == "a.b.c"
+def test_files_in_utf_16_are_refused_with_the_remedy(home):
+    (home / "token").write_text("a.b.c\r\n", encoding="utf-16")
+    (home / "node.toml").write_text('data = "d"\r\n', encoding="utf-16")
+    with pytest.raises(dynafast.ConfigError, match="save it as UTF-8"):
+        renewable_token("@~/token")
+    with pytest.raises(dynafast.ConfigError, match="save it as UTF-8"):
+        load({}, environ={}, file=home / "node.toml")
 
 
 # A client connects only when it is used, so these reach no address.
