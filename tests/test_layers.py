@@ -26,7 +26,8 @@ PURE = [
     "standby",
     "wording",
 ]
-SYSTEM = ["children", "keepalive", "log_queue", "monotonic", "paths"]  # basic modules too, but not for the core
+# Basic modules too, but not for the core.
+SYSTEM = ["children", "files", "keepalive", "log_queue", "monotonic", "paths"]
 # These use a store.
 REPLICA = [
     "outcomes",

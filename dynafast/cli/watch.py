@@ -14,6 +14,7 @@ from dynafast.cli.output import open_stdout
 from dynafast.client.feed.cursor import REMEDY
 from dynafast.client.feed.text import change_fields, cursor_text, parse_cursor
 from dynafast.errors import BadCursorError, FeedGapError
+from dynafast.files import private
 
 SAVE_S = 1.0  # between two saves of the cursor, each of which costs an fsync
 
@@ -80,7 +81,7 @@ def _save(path: Path, cursor: bytes) -> None:
     """Replace the file, so that a crash leaves the old cursor or the new one."""
     temporary = path.with_name(f"{path.name}.tmp")
     try:
-        with temporary.open("w", encoding="ascii") as file:
+        with open(temporary, "w", encoding="ascii", opener=private) as file:
             file.write(cursor_text(cursor) + "\n")
             file.flush()
             os.fsync(file.fileno())

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Self
 
 from dynafast.errors import ConfigError, StoreError, StoreFormatError
+from dynafast.files import private
 from dynafast.storage.locking import DirectoryLock, make_directory, make_private, sync_directory
 
 FILE = "workers.json"
@@ -120,7 +121,7 @@ class Roster:
                 make_private(self.folder)
             elif (self.folder / FILE).read_text() == text:  # so that workers start on a full disk
                 return
-            with (self.folder / _UNFINISHED).open("w") as file:
+            with open(self.folder / _UNFINISHED, "w", opener=private) as file:
                 file.write(text)
                 file.flush()
                 os.fsync(file.fileno())

@@ -29,6 +29,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from dynafast.access import Level
 from dynafast.errors import ConfigError
+from dynafast.files import private
 from dynafast.protocol import is_label
 from dynafast.security.bundle import read_bundle
 from dynafast.security.certificates import WITHDRAWN, WITHDRAWN_BEGIN, WITHDRAWN_END, id_of, read_withdrawn
@@ -221,7 +222,7 @@ class Authority:
         return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
     def _write_rows(self, rows: Sequence[dict[str, Any]]) -> None:
-        _write(self.folder / _ISSUED, "".join(json.dumps(row) + "\n" for row in rows).encode())
+        _write(self.folder / _ISSUED, "".join(json.dumps(row) + "\n" for row in rows).encode(), secret=True)
 
     def _write_bundle(self, bundle: list[x509.Certificate]) -> None:
         self._share(AUTHORITY, b"".join(ca.public_bytes(serialization.Encoding.PEM) for ca in bundle))
@@ -238,7 +239,7 @@ class Authority:
     def _note(self, kind: str, name: str, id: str, days: float, **more: object) -> None:
         ends = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
         row = {"kind": kind, "name": name, "id": id, "ends": ends.strftime(_DATE), **more}
-        with (self.folder / _ISSUED).open("a") as file:
+        with open(self.folder / _ISSUED, "a", opener=private) as file:
             file.write(json.dumps(row) + "\n")
 
 
@@ -327,12 +328,16 @@ def _write(path: Path, data: bytes, *, secret: bool = False) -> None:
     Raises ConfigError.
     """
     unfinished = path.with_name(f".{path.name}.new")
-    mode = 0o600 if secret else 0o644
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         unfinished.unlink(missing_ok=True)
-        with os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+        with open(unfinished, "xb", opener=private if secret else _public) as file:
             file.write(data)
         unfinished.replace(path)
     except OSError as error:
         raise ConfigError(f"{path} cannot be written: {error.strerror}") from error
+
+
+def _public(path: str, flags: int) -> int:
+    """Open a certificate or a list of them to write it. All may read it, and only its owner may change it."""
+    return os.open(path, flags, 0o644)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dynafast.errors import StoreError
+from dynafast.files import private
 from dynafast.storage.logs import framed, records
 
 _DELETED_FILE, _NEW_FILE, _FAMILY = 6, 103, 200
@@ -38,7 +39,7 @@ def remove_table(directory: Path, name: str) -> None:
         family, level = place
         edit = b"".join(map(_varint, (_DELETED_FILE, level, number, _FAMILY, family)))
         temporary = directory / f"{number:06}.dbtmp"  # RocksDB deletes a leftover with this suffix
-        with temporary.open("wb") as file:
+        with open(temporary, "wb", opener=private) as file:
             file.write(content + framed(edit, len(content)))
             file.flush()
             os.fsync(file.fileno())

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from dynafast.files import private
 from dynafast.storage.budget import MIB
 
 FILE = "RESERVE"
@@ -114,7 +115,7 @@ class Reserve:
         if sys.platform != "linux" or start == end:
             return end
         try:
-            with self._path.open("ab") as file:
+            with open(self._path, "ab", opener=private) as file:
                 piece = end - start
                 while start < end:
                     try:

@@ -100,7 +100,7 @@ def test_load_unknown_key_in_file_is_refused_by_name(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("content", "complaint"),
-    [(None, "cannot be read"), (b"weight =", "is not valid TOML"), (b"\xff", "is not valid TOML")],
+    [(None, "cannot be read"), (b"weight =", "is not valid TOML"), (b"\xff", "save it as UTF-8")],
 )
 def test_load_bad_file_is_refused(tmp_path: Path, content: bytes | None, complaint: str) -> None:
     file = tmp_path / "node.toml"

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO
 
 from dynafast.copies.backups.files import FAMILY, INDEX, number_of
+from dynafast.files import private as private
 
 LOCK, PARTIAL = "lock", ".partial"
 _UNFINISHED = re.compile(rf"({INDEX}|[0-9]{{8}}\.backup)\{PARTIAL}")
@@ -110,11 +111,6 @@ def _is_backup(path: Path) -> bool:
             with path.open("rb") as file:
                 return file.read(len(FAMILY)) == FAMILY
     return False
-
-
-def private(path: str | Path, flags: int) -> int:
-    """Open a file, as the opener of `open`. If it is new, only its owner may read it."""
-    return os.open(path, flags, 0o600)
 
 
 def sync_file(file: IO[Any]) -> None:

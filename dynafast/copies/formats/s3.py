@@ -9,7 +9,6 @@ The export of AWS Data Pipeline is a directory too. It has `PIPELINE_MANIFEST`, 
 import gzip
 import hashlib
 import json
-import os
 import re
 import secrets
 import shutil
@@ -21,10 +20,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from dynafast.copies.backups.directory import sync_directory, sync_file
 from dynafast.copies.formats.objects import read_objects
 from dynafast.copies.formats.rows import excerpt, name_list
 from dynafast.copies.formats.source import SourceFile
 from dynafast.errors import BadRequestError
+from dynafast.files import private
 
 SUMMARY, FILES, STARTED = "manifest-summary.json", "manifest-files.json", "_started"
 DESCRIPTION = "table-description.json"
@@ -194,20 +195,27 @@ class ExportWriter:
         self._began = _now()
         self._counts: dict[Path, int] = {}
         self._size = self._file_size = 0
-        (self._directory / "data").mkdir(parents=True)
-        (self._directory / STARTED).touch()
-        self._file = self._next_file()
+        self._directory.mkdir(0o700, parents=True)
+        (self._directory / "data").mkdir()
+        _write(self._directory / STARTED, b"")
+        self._open_file()
 
-    def _next_file(self) -> gzip.GzipFile:
+    def _open_file(self) -> None:
         self._path = self._directory / "data" / f"{len(self._counts):06}.json.gz"
         self._counts[self._path] = self._file_size = 0
-        return gzip.GzipFile(self._path, "xb", compresslevel=6)
+        self._packed = open(self._path, "xb", opener=private)  # noqa: SIM115 - `_close_file` closes it
+        self._file = gzip.GzipFile(mode="wb", compresslevel=6, fileobj=self._packed)
+
+    def _close_file(self) -> None:
+        with self._packed:
+            self._file.close()
+            sync_file(self._packed)
 
     def write(self, items: Sequence[bytes]) -> None:
         """Add items, given as JSON."""
         if self._file_size >= FILE_SIZE and items:
-            self._file.close()
-            self._file = self._next_file()
+            self._close_file()
+            self._open_file()
         written = self._file.write(b"".join(b'{"Item":%s}\n' % item for item in items))
         self._size, self._file_size = self._size + written, self._file_size + written
         self._counts[self._path] += len(items)
@@ -215,10 +223,9 @@ class ExportWriter:
 
     def finish(self, described: dict[str, Any]) -> int:
         """Write the manifests, and *described* as the description. Return the size of the data files."""
-        self._file.close()
+        self._close_file()
         entries = []
         for path, count in self._counts.items():
-            _sync(path)
             md5, key = _md5(path), path.relative_to(self._root).as_posix()
             entries.append(
                 {"itemCount": count, "md5Checksum": b64encode(md5).decode(), "etag": md5.hex(), "dataFileS3Key": key}
@@ -241,21 +248,23 @@ class ExportWriter:
         }
         for name, objects in ((DESCRIPTION, [described]), (FILES, entries), (SUMMARY, [summary])):
             path = self._directory / name
-            path.write_text("".join(f"{json.dumps(one)}\n" for one in objects), encoding="ascii")
-            _sync(path)
+            _write(path, "".join(f"{json.dumps(one)}\n" for one in objects).encode())
             if name != DESCRIPTION:
-                path.with_suffix(".md5").write_bytes(b64encode(_md5(path)))
+                _write(path.with_suffix(".md5"), b64encode(_md5(path)))
+        for directory in (self._directory / "data", self._directory, self._directory.parent, self._root):
+            sync_directory(directory)
         return sum(path.stat().st_size for path in self._counts)
 
     def discard(self) -> None:
         """Remove what has been written, so that the export can be run again."""
-        with suppress(OSError):
+        with suppress(OSError), self._packed:
             self._file.close()
         shutil.rmtree(self._directory, ignore_errors=True)
         with suppress(OSError):
             self._directory.parent.rmdir()
 
 
-def _sync(path: Path) -> None:
-    with path.open("rb") as file:
-        os.fsync(file.fileno())
+def _write(path: Path, data: bytes) -> None:
+    with open(path, "xb", opener=private) as file:
+        file.write(data)
+        sync_file(file)
