@@ -16,19 +16,22 @@ from dynafast.client.maps.blocking import AtomicSortedMap, SortedMap
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult, Receipt, Version, lww
 from dynafast.client.typed.aio import AsyncTypedAtomic, AsyncTypedAtomicMap, AsyncTypedMap, AsyncTypedView
 from dynafast.client.typed.blocking import TypedAtomic, TypedAtomicMap, TypedMap, TypedView
-from dynafast.client.typed.values import TypedAtomicValue, TypedChange, TypedResult
+from dynafast.client.typed.values import TypedAtomicValue, TypedChange, TypedChangePage, TypedResult
 from dynafast.errors import (
     AccessDeniedError,
     BackupError,
     BadContextError,
     BadCursorError,
     BadRequestError,
+    BulkError,
     ConfigError,
     Conflict,
     ConflictError,
     DecodeError,
     DynafastError,
     FeedGapError,
+    LockHeldError,
+    LockLostError,
     NotReachedError,
     OverloadedError,
     RefusedError,
@@ -43,6 +46,8 @@ if TYPE_CHECKING:
     from dynafast.client.aio import AsyncClient
     from dynafast.client.counters.aio import AsyncCounter
     from dynafast.client.counters.blocking import Counter
+    from dynafast.client.locks.aio import AsyncLock
+    from dynafast.client.locks.blocking import Lock
     from dynafast.copies.api import BackupResult, Progress, RestoreResult, TableOutcome, backup, mirror, restore
 
 __version__ = "0.6.0.dev0"
@@ -52,6 +57,7 @@ __all__ = [
     "AsyncAtomicSortedMap",
     "AsyncClient",
     "AsyncCounter",
+    "AsyncLock",
     "AsyncSortedMap",
     "AsyncTypedAtomic",
     "AsyncTypedAtomicMap",
@@ -64,6 +70,7 @@ __all__ = [
     "BadContextError",
     "BadCursorError",
     "BadRequestError",
+    "BulkError",
     "Change",
     "ChangePage",
     "Client",
@@ -75,6 +82,9 @@ __all__ = [
     "DynafastError",
     "FeedGapError",
     "GetResult",
+    "Lock",
+    "LockHeldError",
+    "LockLostError",
     "NotReachedError",
     "OverloadedError",
     "Page",
@@ -93,6 +103,7 @@ __all__ = [
     "TypedAtomicMap",
     "TypedAtomicValue",
     "TypedChange",
+    "TypedChangePage",
     "TypedMap",
     "TypedResult",
     "TypedView",
@@ -110,7 +121,9 @@ _COPIES = ("BackupResult", "Progress", "RestoreResult", "TableOutcome", "backup"
 _LAZY = {
     "AsyncClient": "client.aio",
     "AsyncCounter": "client.counters.aio",
+    "AsyncLock": "client.locks.aio",
     "Counter": "client.counters.blocking",
+    "Lock": "client.locks.blocking",
     **dict.fromkeys(_COPIES, "copies.api"),
 }
 

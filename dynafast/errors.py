@@ -7,7 +7,12 @@ May not: import anything of the package.
 
 import re
 from collections.abc import Hashable, Mapping, Sequence
+from itertools import islice
 from typing import Any
+
+# The message of a `BulkError` has the beginnings of a few keys.
+KEYS_SHOWN_MAX = 5
+KEY_SHOWN_SIZE = 100
 
 
 def without_tokens(text: str) -> str:
@@ -139,6 +144,12 @@ class RefusedError(RequestError):
     code = "refused"
 
 
+class LockHeldError(RefusedError):
+    """Somebody else has held a lock for the whole wait. The code is ``conflict``."""
+
+    code = "conflict"
+
+
 class AccessDeniedError(RequestError):
     """The client has no valid token, or its token does not allow the request. Nothing was written or changed."""
 
@@ -168,6 +179,41 @@ class NotReachedError(DynafastError):
 
     If a write may have reached a node before the connection ended, `WriteUncertainError` is raised instead.
     """
+
+
+class LockLostError(DynafastError):
+    """A lock has expired or was deleted before its holder released it, so somebody else may have had it meanwhile."""
+
+
+class BulkError(DynafastError):
+    """A call on many keys or items has failed for some of them. It has succeeded for all others that it has tried.
+
+    Attributes:
+        failed: each key or item that has failed, with its error. Only that error tells whether a write may have taken
+            effect. The keys are text if a typed view has made the call, and otherwise bytes.
+        tried_all: false if the call gave up after ten thousand failures, before the end of its input.
+    """
+
+    def __init__(self, failed: Mapping[Any, DynafastError], *, tried_all: bool = True) -> None:
+        super().__init__(failed)
+        self.failed: dict[Any, DynafastError] = dict(failed)
+        self.tried_all = tried_all
+
+    @property
+    def worst(self) -> DynafastError:
+        """The first error that leaves an outcome unknown, or else the first of all."""
+        errors = list(self.failed.values())
+        return next((error for error in errors if isinstance(error, WriteUncertainError)), errors[0])
+
+    def __str__(self) -> str:
+        keys = ", ".join(repr(key[:KEY_SHOWN_SIZE]) for key in islice(self.failed, KEYS_SHOWN_MAX))
+        if len(self.failed) > KEYS_SHOWN_MAX:
+            keys += f" and {len(self.failed) - KEYS_SHOWN_MAX:,} more"
+        rest = "" if self.tried_all else ", and the rest was not tried"
+        return without_tokens(f"the call has failed for {keys}{rest}: {self.worst}")
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({str(self)!r})"
 
 
 class BackupError(DynafastError):

@@ -6,7 +6,7 @@ creates, and a program that does not call it pays nothing. It needs the extra ``
 
 import inspect
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, aclosing, asynccontextmanager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, aclosing, contextmanager
 from functools import partial, wraps
 from typing import Any, get_origin
 
@@ -20,9 +20,11 @@ from dynafast.client import aio, blocking
 from dynafast.client.atomic import AsyncAtomic, Atomic
 from dynafast.client.counters.aio import AsyncCounter
 from dynafast.client.counters.blocking import Counter
+from dynafast.client.locks.aio import AsyncLock
+from dynafast.client.locks.blocking import Lock
 from dynafast.client.maps import aio as async_maps
 from dynafast.client.maps import blocking as maps
-from dynafast.errors import DynafastError, RequestError
+from dynafast.errors import BulkError, RequestError
 from dynafast.wording import key_text
 
 __all__ = ["instrument", "uninstrument"]
@@ -34,13 +36,16 @@ _TRACED: dict[str, tuple[tuple[type, ...], str]] = {
         (blocking.Client, aio.AsyncClient),
         "get put delete update touch get_many put_many delete_many scan pages scan_items",
     ),
-    "atomic.": ((Atomic, AsyncAtomic), "get get_many put delete update increment expire lock scan items scan_items"),
+    "atomic.": ((Atomic, AsyncAtomic), "get get_many put delete update increment expire scan items scan_items"),
+    "atomic.lock.": ((Lock, AsyncLock), "_wait extend"),
     "counter.": ((Counter, AsyncCounter), "add add_and_get value reset"),
     "map.": ((maps.SortedMap, async_maps.AsyncSortedMap), f"{_MAP_METHODS} touch renew"),
     "atomic.map.": ((maps.AtomicSortedMap, async_maps.AsyncAtomicSortedMap), f"{_MAP_METHODS} increment expire renew"),
 }
+# The span of a lock covers the wait for it, not the block that holds it.
+_RENAMED = {"atomic.lock.wait": "atomic.lock"}
 # The first parameter of a method -> the attribute for it.
-_NAMES = {"key": "dynafast.key", "name": "dynafast.key", "item": "dynafast.item", "prefix": "dynafast.prefix"}
+_NAMES = {"key": "dynafast.key", "item": "dynafast.item", "prefix": "dynafast.prefix"}
 
 _Span = AbstractContextManager[trace.Span]
 _undo = ExitStack()
@@ -62,7 +67,8 @@ def instrument(*, tracer_provider: trace.TracerProvider | None = None, keys: boo
                 _undo.callback(
                     partial(setattr, cls, name, method) if name in vars(cls) else partial(delattr, cls, name)
                 )
-                setattr(cls, name, _traced(method, start + name.lstrip("_"), tracer, keys=keys))
+                operation = start + name.lstrip("_")
+                setattr(cls, name, _traced(method, _RENAMED.get(operation, operation), tracer, keys=keys))
 
 
 def uninstrument() -> None:
@@ -82,22 +88,18 @@ def _traced(method: Callable[..., Any], operation: str, tracer: trace.Tracer, *,
 
     def call(*args: Any, **options: Any) -> Any:
         with span_of(args, options) as span, _current(span):
-            return _checked(span, method(*args, **options))
+            return method(*args, **options)
 
     async def async_call(*args: Any, **options: Any) -> Any:
         with span_of(args, options) as span, _current(span):
-            return _checked(span, await method(*args, **options))
+            return await method(*args, **options)
 
     def lazy_call(*args: Any, **options: Any) -> Any:
-        result, span = method(*args, **options), partial(span_of, args, options)
-        if isinstance(result, Iterator):
-            return _iterate(result, span())
-        if isinstance(result, AsyncGenerator):
-            return _async_iterate(result, span())
-        enter = _enter if isinstance(result, AbstractContextManager) else _async_enter
-        return enter(partial(method, *args, **options), span)
+        entries = method(*args, **options)
+        iterate = _iterate if isinstance(entries, Iterator) else _async_iterate
+        return iterate(entries, span_of(args, options))
 
-    if get_origin(signature.return_annotation) in (Iterator, AsyncIterator):  # a lock is annotated like that too
+    if get_origin(signature.return_annotation) in (Iterator, AsyncIterator):
         return wraps(method)(lazy_call)
     return wraps(method)(async_call if inspect.iscoroutinefunction(method) else call)
 
@@ -108,6 +110,8 @@ def _names(target: object, parameter: str, argument: object) -> dict[str, str]:
         names["dynafast.key"] = key_text(bytes(target._items.key))
     if isinstance(target, Counter | AsyncCounter):
         names["dynafast.key"] = key_text(bytes(target._series.items.key))
+    if isinstance(target, Lock | AsyncLock):
+        names["dynafast.key"] = key_text(target._name)
     if parameter in _NAMES and isinstance(argument, str | bytes):
         names[_NAMES[parameter]] = key_text(
             argument.encode(errors="replace") if isinstance(argument, str) else argument
@@ -133,53 +137,24 @@ def _current(span: trace.Span) -> _Span:
 
 def _fail(span: trace.Span, error: Exception, message: str | None = None) -> None:
     span.set_status(trace.StatusCode.ERROR, message)
+    if isinstance(error, BulkError):
+        error = error.worst
     if isinstance(error, RequestError):
         span.set_attributes({"error.type": error.code, "db.response.status_code": error.code})
     else:
         span.set_attribute("error.type", type(error).__qualname__)
 
 
-def _checked(span: trace.Span, result: Any) -> Any:
-    """Return *result*. Bulk calls do not raise their errors, but return them in a dict or yield them in pairs."""
-    if isinstance(result, dict | tuple):
-        for part in result.values() if isinstance(result, dict) else result:
-            if isinstance(part, DynafastError):
-                _fail(span, part)
-                break
-    return result
-
-
 # The span of an iterator lasts until its end. It is never the current span, since the caller's code runs in between.
 
 
 def _iterate(entries: Iterator[Any], begin: _Span) -> Iterator[Any]:
-    with begin as span:
-        for entry in entries:
-            yield _checked(span, entry)
+    with begin:
+        yield from entries
 
 
 async def _async_iterate(entries: AsyncGenerator[Any, None], begin: _Span) -> AsyncIterator[Any]:
-    with begin as span:
+    with begin:
         async with aclosing(entries):  # trio warns of a generator that is left to the garbage collector
             async for entry in entries:
-                yield _checked(span, entry)
-
-
-# The span of a lock covers the wait for it, not the block that holds it. A lock that decorates a function is entered
-# for each call, and needs a new context manager and a new span each time.
-
-
-@contextmanager
-def _enter(lock: Callable[[], Any], span: Callable[[], _Span]) -> Iterator[int]:
-    with ExitStack() as held:
-        with span():
-            fence = held.enter_context(lock())
-        yield fence
-
-
-@asynccontextmanager
-async def _async_enter(lock: Callable[[], Any], span: Callable[[], _Span]) -> AsyncIterator[int]:
-    async with AsyncExitStack() as held:
-        with span():
-            fence = await held.enter_async_context(lock())
-        yield fence
+                yield entry

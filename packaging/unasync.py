@@ -18,10 +18,10 @@ HEADER = '''\
 """The blocking counterpart of the module `aio`."""
 '''
 RENAMED = {
+    "__aenter__": "__enter__",
+    "__aexit__": "__exit__",
     "__aiter__": "__iter__",
-    "AbstractAsyncContextManager": "AbstractContextManager",
     "aio": "blocking",
-    "asynccontextmanager": "contextmanager",
     "streams": "sockets",
     "_streams": "_sockets",
     "Streams": "Sockets",

@@ -294,9 +294,10 @@ def test_modules_import_each_other_in_no_circle() -> None:
 
 
 def test_no_import_is_for_type_checkers_alone() -> None:
-    """But those of `AsyncClient` and the counters, which are loaded when they are first used."""
+    """But those of `AsyncClient`, counters and locks, which are loaded when they are first used."""
     names = {path for path in MODULES.values() if "TYPE_CHECKING" in python_names(path)}
-    assert names == {ROOT / "dynafast" / name for name in ("__init__.py", "client/aio.py", "client/blocking.py")}
+    makers = {f"client/{part}{name}" for part in ("", "atomic/", "typed/") for name in ("aio.py", "blocking.py")}
+    assert names == {ROOT / "dynafast" / name for name in ("__init__.py", *makers)}
 
 
 @pytest.mark.parametrize("module", [name for name in MODULES if name.startswith("dynafast.core.")])

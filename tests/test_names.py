@@ -28,7 +28,7 @@ RETIRED = [
     (r"broken rules?", "injected bug", 6),
     (r"live page", "dashboard", 4),
     (r"c[ao]mes? to rest", "converge", 12),
-    (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 65),
+    (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 64),
 ]
 FAULT_POINTS = 183  # a new injected bug should replace a small named rule, as those of rules.pyx do
 

@@ -269,17 +269,20 @@ def _python() -> str:
         + _class("AtomicSortedMap", dynafast.AtomicSortedMap, signature=False)
         + _class("BaseMap", BaseMap, signature=False)
         + _class("Counter", dynafast.Counter, signature=False)
+        + _class("Lock", dynafast.Lock, signature=False)
         + _class("TypedView", dynafast.TypedView, signature=False)
         + _class("TypedAtomic", dynafast.TypedAtomic, signature=False)
         + _class("TypedMap", dynafast.TypedMap, signature=False)
         + _class("TypedAtomicMap", dynafast.TypedAtomicMap, signature=False)
         + _class("TypedResult", dynafast.TypedResult, signature=False)
         + _class("TypedChange", dynafast.TypedChange, signature=False)
+        + _class("TypedChangePage", dynafast.TypedChangePage, methods=False)
         + _class("TypedAtomicValue", dynafast.TypedAtomicValue, signature=False)
         + "## AsyncClient\n\nIt has the arguments and methods of `Client`, with `await`, `async for` and `async with`, "
-        "but no `close`. Likewise, each map, counter and view has a counterpart whose name begins with `Async`.\n\n"
+        "but no `close`. Likewise, each map, counter, lock and view has a counterpart whose name begins with "
+        "`Async`.\n\n"
     )
-    names = [name for name in dynafast.__all__ if not re.search("Client|SortedMap|Counter|Typed|Conflict$", name)]
+    names = [name for name in dynafast.__all__ if not re.search("Client|SortedMap|Counter|Lock$|Typed|Conflict$", name)]
     errors = [name for name in names if isinstance(getattr(dynafast, name), type(Exception))]
     errors = [name for name in errors if issubclass(getattr(dynafast, name), Exception)]
     for name in (name for name in names if name not in errors):

@@ -384,9 +384,7 @@ def _delete_all(client: Client, prefix: str, *, ask: bool, atomic: bool, needs: 
             deleted += 1
             yield key
 
-    failed = client.delete_many(found(), **needs)
-    if failed:
-        raise next(iter(failed.values()))
+    client.delete_many(found(), **needs)
     return deleted
 
 

@@ -23,6 +23,7 @@ from dynafast.advice import without_degrade
 from dynafast.cli.output import JSON, print_json, warn
 from dynafast.cli.passwords import without_passwords
 from dynafast.errors import (
+    BulkError,
     ConfigError,
     ConflictError,
     DynafastError,
@@ -227,9 +228,14 @@ def cli(ctx: click.Context) -> None:
             warn(warning)
 
 
+def _cause(error: DynafastError) -> DynafastError:
+    """Return the error whose code and advice stand for *error*."""
+    return error.worst if isinstance(error, BulkError) else error
+
+
 def exit_status(error: DynafastError) -> Exit:
     """Return the exit status for *error*."""
-    match error:
+    match _cause(error):
         case ConfigError():
             return Exit.USAGE
         case ConflictError():
@@ -245,8 +251,9 @@ def exit_status(error: DynafastError) -> Exit:
 
 def _one_line(error: DynafastError) -> str:
     text = str(error)
-    if isinstance(error, RequestError) and not text.startswith(error.code):
-        text = f"{error.code}: {text}"
+    cause = _cause(error)
+    if isinstance(cause, RequestError) and not text.startswith(cause.code):
+        text = f"{cause.code}: {text}"
     return text
 
 
@@ -261,8 +268,8 @@ def _advice_with_flags(advice: str, command: str | None) -> str:
 def _error_object(error: DynafastError, words: Sequence[str]) -> dict[str, object]:
     """Return what a command with ``--json`` prints when it fails."""
     message = without_passwords(str(error), words)
-    if isinstance(error, RequestError):
-        return {"code": error.code, "message": message, "details": error.details}
+    if isinstance(cause := _cause(error), RequestError):
+        return {"code": cause.code, "message": message, "details": cause.details}
     code = {Exit.NOT_REACHED: "not-reached", Exit.USAGE: "usage"}.get(exit_status(error), "error")
     return {"code": code, "message": message, "details": {}}
 
@@ -300,8 +307,8 @@ def _run(argv: Sequence[str]) -> int:
             try:
                 cli.invoke(ctx)
             except DynafastError as error:
-                if isinstance(error, UnavailableError):
-                    error.advice = _advice_with_flags(error.advice, ctx.invoked_subcommand)
+                if isinstance(cause := _cause(error), UnavailableError):
+                    cause.advice = _advice_with_flags(cause.advice, ctx.invoked_subcommand)
                 if ctx.meta.get(JSON):
                     print_json({"error": _error_object(error, argv)})
                 raise

@@ -2,6 +2,7 @@
 """The blocking counterpart of the module `aio`."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from copy import copy
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -9,22 +10,21 @@ from types import UnionType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
-from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
 from dynafast._ext.clock import to_seconds
 from dynafast.client.atomic.blocking import Atomic
 from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
-from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
+from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches, raising, successes
 from dynafast.client.calls.scan import Segment
-from dynafast.client.entropy import Entropy
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.blocking import SortedMap
 from dynafast.client.maps.options import ChangeOptions, Quorums, check_names
 from dynafast.client.paging import Runs, entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
-from dynafast.client.secure import SCHEME, Token, from_environment, read_addresses
+from dynafast.client.secure import Token, from_environment
 from dynafast.client.sockets import Lifecycle, Sockets
+from dynafast.client.transports import new_transport, run_tuned
 from dynafast.client.typed.blocking import OverwritingView, TypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
@@ -49,6 +49,9 @@ class Client(Lifecycle):
 
     Keys, item names, prefixes and values are bytes or text, which is encoded as UTF-8. They always come back as bytes;
     `typed` gives you text keys and decoded values. Every *ttl* and *timeout* is a number of seconds or a `timedelta`.
+
+    A client can be pickled, and so can its views, maps, counters, locks and ``atomic``. Their copies use a new client
+    with the same arguments, which all that are pickled together share.
 
     Args:
         addresses: the address of a node, "HOST:PORT" or "[IPV6]:PORT", or several, in a sequence or with commas. The
@@ -79,6 +82,7 @@ class Client(Lifecycle):
     - `RequestTimeoutError`: a read was not answered in time.
     - `NotReachedError`, `UnavailableError`, `OverloadedError`, `RefusedError`, `TooLargeError`, `BadContextError` and
       `BadRequestError`: nothing was written or changed.
+    - `BulkError`: a call on many keys has failed for some of them. It has one of the errors above for each.
     """
 
     def __init__(
@@ -103,31 +107,26 @@ class Client(Lifecycle):
             addresses, ca, token = from_environment(ca, token)
         if isinstance(token, str):
             token = bare_token(token)
-        plain, encrypt = read_addresses(addresses, ca, token)
-        timeout_s = as_seconds(timeout)
-        self._core = Core(
-            plain, timeout_s=timeout_s, clock=monotonic_s, random=Entropy(), token=token, probe=True, zone=zone
-        )
-        self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
-        self._sockets = Sockets(self._core, resolver, encrypt)
-        self._run: Runs = self._sockets.run
-        if self._defaults != Defaults():
-            self._run = self._tuned(self._defaults, resolver)._run
-        self.atomic = Atomic(self._sockets)
+        self._resolver = resolver
+        self._ca = ca
+        self._use(new_transport(Sockets, addresses, as_seconds(timeout), resolver, ca=ca, token=token, zone=zone))
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle and copy the client as a new one with the same arguments."""
-        seeds = [f"{SCHEME}{seed}" if self._secure else seed for seed in self._core.seeds]
-        return partial(
-            type(self),
-            seeds,
-            timeout=self._core.timeout_s,
-            resolver=self._resolver,
-            ca=self._ca,
-            token=self._core.token,
-            zone=self._core.zone,
-            **{name: value for name, value in self._defaults._asdict().items() if value is not None},
-        ), ()
+    def _use(self, transport: Sockets) -> None:
+        self._sockets = transport
+        self._run: Runs = transport.run
+        if self._defaults != Defaults():
+            self._run = self._tuned(self._defaults, self._resolver)._run
+        self.atomic = Atomic(transport)
+
+    @property
+    def _core(self) -> Core:
+        return self._sockets._core
+
+    def __copy__(self) -> Self:
+        """Return a new client with the same arguments."""
+        twin = self._tuned(self._defaults, self._resolver)
+        twin._use(copy(self._sockets))
+        return twin
 
     # ---- keys
 
@@ -251,8 +250,8 @@ class Client(Lifecycle):
         again, and the function is called with the new value. So no update is lost, and each takes effect once. Once the
         outcome of a write is unknown, the function is not called again. The options are those of `get` and `put`.
 
-        The new value expires after *ttl* seconds. With *keep_ttl* it expires when the old one would have. With neither
-        it never expires, even if the old one would have.
+        The new value expires when the old one would have, unless you pass *ttl*. With *keep_ttl*, *ttl*
+        applies only to a key without a value. To make a value permanent, call `touch` with None.
 
         Raises:
             ConflictError: the key has several values, and the client no resolver. That can happen when nodes have lost
@@ -295,14 +294,18 @@ class Client(Lifecycle):
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
         degrade: bool | None = None,
-    ) -> Iterator[tuple[bytes, GetResult | DynafastError]]:
-        """Read many keys, of an iterable of any length; yield each with its result, or with the error of its read.
+    ) -> Iterator[tuple[bytes, GetResult]]:
+        """Read many keys, of an iterable of any length, and yield each with its result.
 
         The requests are pipelined, which is faster than a `get` for each key. The options are those of `get`.
+
+        Raises:
+            BulkError: some keys could not be read. All others have been yielded.
         """
-        for batch, _ in key_batches(keys):
+        failed: dict[bytes, DynafastError] = {}
+        for batch, _ in raising(key_batches(keys), failed):
             begin = partial(Call.get_many, keys=batch, r=r, pr=pr, timeout=timeout, sloppy=sloppy, degrade=degrade)
-            yield from self._run(begin)
+            yield from successes(self._run(begin), failed)
 
     def put_many(
         self,
@@ -317,18 +320,18 @@ class Client(Lifecycle):
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
     ) -> dict[bytes, DynafastError]:
-        """Write a mapping, or any number of (key, value) pairs. Return the error of each key that failed.
+        """Write a mapping, or any number of (key, value) pairs.
 
-        An empty result says that all is written. The requests are pipelined, which is faster than a `put` for
-        each key. The options are those of `put`; without *overwrite* the keys keep their other values too.
+        The requests are pipelined, which is faster than a `put` for each key. The options are those of `put`; without
+        *overwrite* the keys keep their other values too. If this returns, all are written, and the result is empty.
 
         Raises:
-            DynafastError: ten thousand keys have failed. The rest was not tried.
+            BulkError: some keys have failed. The others are written.
         """
         options: dict[str, Any] = {"w": w, "pw": pw, "dw": dw, "timeout": timeout, "sloppy": sloppy}
         options |= {"degrade": degrade, "overwrite": overwrite, "ttl": ttl}
         failed: dict[bytes, DynafastError] = {}
-        for batch, size in pair_batches(items):
+        for batch, size in raising(pair_batches(items), failed):
             self._run(partial(Call.put_many, items=batch, failed=failed, **options), size=size)
         return failed
 
@@ -345,38 +348,42 @@ class Client(Lifecycle):
         sloppy: bool | None = None,
         degrade: bool | None = None,
     ) -> dict[bytes, DynafastError]:
-        """Delete many keys, of an iterable of any length. Return the error of each key that failed.
+        """Delete many keys, of an iterable of any length. If this returns, all are deleted, and the result is empty.
 
         A key that has no value is no failure. The options are those of `delete`.
 
         Raises:
-            DynafastError: ten thousand keys have failed. The rest was not tried.
+            BulkError: some keys have failed. The others are deleted.
         """
         failed: dict[bytes, DynafastError] = {}
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
-        for batch, _ in key_batches(keys):
+        for batch, _ in raising(key_batches(keys), failed):
             self._run(partial(Call.delete_many, keys=batch, failed=failed, **options))
         return failed
 
     def restore_many(
         self, items: Pairs[Sequence[Version]], *, origin: bytes | None = None, replace: bool = False
-    ) -> Iterator[tuple[bytes, Restored | DynafastError]]:
+    ) -> Iterator[tuple[bytes, Restored]]:
         """Write many keys with the versions that they had in an export or in another cluster.
 
         The versions become new writes. Their values expire when they would have expired there. Yield each key with what
-        became of it: ``"written"``, ``"left"``, ``"deleted"``, or the error of its write. A key is left alone if its
-        versions have expired, or if the cluster has it or has deleted it.
+        became of it: ``"written"``, ``"left"`` or ``"deleted"``. A key is left alone if its versions have expired, or
+        if the cluster has it or has deleted it.
 
         Args:
             items: keys with their versions, the oldest first.
             origin: the id of the cluster that the versions come from. If it is this cluster, nothing is written: a key
                 that is missing here was deleted since, and is yielded with ``"deleted"``.
             replace: write all of them, in place of what the cluster has.
+
+        Raises:
+            BulkError: some keys have failed. All others have been yielded.
         """
+        failed: dict[bytes, DynafastError] = {}
         pairs = ((as_bytes(key, "a key"), versions) for key, versions in each_pair(items))
-        for batch, size in batches(pairs, lambda item: [version.value for version in item[1]]):
+        for batch, size in raising(batches(pairs, lambda item: [version.value for version in item[1]]), failed):
             begin = partial(Call.restore_many, items=batch, origin=origin, replace=replace)
-            yield from self._run(begin, size=size)
+            yield from successes(self._run(begin, size=size), failed)
 
     def apply_states(self, states: Iterable[HasState], *, timeout: float | timedelta | None = None) -> None:
         """Give keys the states that they have in a backup or in another cluster: each a `State` or a `Change`.
@@ -457,6 +464,9 @@ class Client(Lifecycle):
 
         That covers ordinary and atomic keys, their items, and all Redis databases. Intermediate states may be skipped,
         but an older state never follows a newer one. All nodes must run with ``--feed`` (docs/guide/changes.md).
+
+        A cursor expires with the feed's retention. So a consumer that saves its place should use `change_pages`, which
+        yields new cursors while nothing changes.
 
         Args:
             prefix: the beginning of the keys; empty: all keys that the token allows.
@@ -558,6 +568,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[list[_T]], _T] | None = None,
         overwrite: bool = False,
+        ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[_T]: ...
@@ -569,6 +580,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[Iterable[Any]], Any],
         overwrite: bool = False,
+        ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[_T]: ...
@@ -580,6 +592,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         overwrite: bool = False,
+        ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[Any]: ...
@@ -590,6 +603,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         overwrite: bool = False,
+        ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[Any]:
@@ -603,6 +617,7 @@ class Client(Lifecycle):
             resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
                 merges the stored bytes.
             overwrite: the default for the view's puts that have no context, and for its sorted maps.
+            ttl: the default for each write through the view, its ``atomic`` and its sorted maps, updates included.
             strict: refuse a value if any part of it would come back as another class, such as text in ``Path | str``.
                 By default, such a value is stored if it keeps its meaning, with one warning for each type.
             defaults: *r*, *w*, *pr*, *pw*, *dw*, *sloppy* and *degrade* for the view's calls, instead of the client's.
@@ -610,13 +625,13 @@ class Client(Lifecycle):
         check_names("typed()", defaults, Quorums)
         coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec, strict=strict), resolver, self._resolver)
         view = OverwritingView if overwrite else TypedView
-        return view(partial(self._tuned, self._defaults.replaced(**defaults)), coder)
+        return view(partial(self._tuned, self._defaults.replaced(**defaults)), coder, ttl)
 
     def _tuned(self, defaults: Defaults, resolver: Resolver | None) -> Self:
         """Return a client that shares this one's connections, but has other defaults and another resolver."""
-        twin, run = object.__new__(type(self)), self._sockets.run
+        twin = object.__new__(type(self))
         vars(twin).update(vars(self), _defaults=defaults)
-        twin._run = lambda begin, *, size=0: run(lambda call: begin(call.tuned(resolver, defaults)), size=size)
+        twin._run = partial(run_tuned, self._sockets.run, resolver, defaults)
         return twin
 
     def status(self, *, at: str | None = None, config: bool = False) -> dict[str, Any]:

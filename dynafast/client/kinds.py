@@ -140,19 +140,16 @@ def delete_entries(client: Client, doomed: Iterable[Entry]) -> int:
 
     # Ordinary keys are deleted in batches, and so are the items of one key.
     for (kind, key), group in groupby(counted(), lambda it: (it.kind, b"" if it.kind is Kind.ORDINARY else it.key)):
-        failed: dict[bytes, DynafastError] = {}
         if kind is Kind.ORDINARY:
-            failed = client.delete_many(entry.key for entry in group)
+            client.delete_many(entry.key for entry in group)
         elif kind is Kind.COUNTER:
             for entry in group:
                 client.sorted_map(key).delete_range(prefix=series_prefix(entry.window_ms))
         elif kind in (Kind.ITEM, Kind.ATOMIC_ITEM):
             items = (client if kind is Kind.ITEM else client.atomic).sorted_map(key)
-            failed = items.delete_many(entry.item or b"" for entry in group)
+            items.delete_many(entry.item or b"" for entry in group)
         else:
             client.atomic.delete(key)
-        if failed:
-            raise next(iter(failed.values()))
     return count
 
 

@@ -9,8 +9,8 @@ may hold the lock, and cannot continue until the handler returns. So such a call
 """
 
 import os
-from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from types import TracebackType
 from typing import Self
 from weakref import WeakSet
@@ -21,12 +21,13 @@ from dynafast.client.calls import Call, CallSteps, Run
 from dynafast.client.health import log_changes
 from dynafast.client.results import Resolver
 from dynafast.client.schedulers import current_scheduler
+from dynafast.client.transports import Remade
 from dynafast.client.wires import Wires
 from dynafast.errors import DynafastError, NotReachedError
 from dynafast.security.filter import Filter
 
 
-class Sockets(Driver[Call]):
+class Sockets(Remade, Driver[Call]):
     """The connections of one client, and the threads that wait for them.
 
     Args:
@@ -59,14 +60,36 @@ class Sockets(Driver[Call]):
         return nullcontext()
 
     def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
-        """Run a call whose failure does not matter, and try once more if it is interrupted."""
+        """Run a call that cleans up, and try once more if it is interrupted."""
         try:
-            with suppress(DynafastError):
-                self.run(begin)
+            self.run(begin)
+        except DynafastError:
+            raise
         except BaseException:
             with suppress(DynafastError):
                 self.run(begin)
             raise
+
+    def sleep(self, seconds: float) -> None:
+        """Let the calling thread or greenlet wait."""
+        current_scheduler().sleep(seconds)
+
+    @contextmanager
+    def repeating(self, pause_s: float, step: Callable[[], float | None]) -> Iterator[None]:
+        """During a block, call *step* in another thread or greenlet. It returns the next pause, or None to stop."""
+        scheduler = current_scheduler()
+        ended = scheduler.gate()
+
+        def repeat() -> None:
+            next_s: float | None = pause_s
+            while next_s is not None and not ended.acquire(True, next_s):
+                next_s = step()
+
+        try:
+            scheduler.spawn(repeat)
+            yield
+        finally:
+            ended.release()
 
     def _spare(self) -> "Sockets":
         """Return the connections for a call that has interrupted another one."""

@@ -1,7 +1,7 @@
 """The transport of the asynchronous client: a `Dispatcher` in an event loop, from opening to closing."""
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from types import TracebackType
 from typing import Self
@@ -17,6 +17,7 @@ from dynafast.client.health import log_changes, logger
 from dynafast.client.loops import Connection, Loop, Socket
 from dynafast.client.loops.on_asyncio import AsyncioLoop
 from dynafast.client.results import Resolver
+from dynafast.client.transports import Remade
 from dynafast.errors import DynafastError
 from dynafast.security.filter import Filter
 
@@ -24,7 +25,7 @@ LAST_S = 1.0  # for what a cancelled task has yet to do
 LINGER_POLL_S = 0.005
 
 
-class Streams(Dispatcher[Call]):
+class Streams(Remade, Dispatcher[Call]):
     """Runs the calls of one asynchronous client, on trio or asyncio.
 
     Args:
@@ -48,6 +49,8 @@ class Streams(Dispatcher[Call]):
 
     async def open(self) -> None:
         """Bind the client to the running event loop."""
+        if self._loop is not None and self._loop.has_ended():  # without leaving the client, as after a start-up hook
+            self._close()
         if self._core.closed:
             self._reopen()
         elif self._loop is not None:
@@ -83,11 +86,10 @@ class Streams(Dispatcher[Call]):
     # ---- one call
 
     async def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
-        """Run a call whose failure does not matter, also in a cancelled task: then for `LAST_S` at most."""
+        """Run a call that cleans up, also in a cancelled task: then for `LAST_S` at most."""
         cancelled = anyio.get_cancelled_exc_class()
         try:
-            with suppress(DynafastError):
-                await self.run(begin)
+            await self.run(begin)
         except cancelled:
             deadline = anyio.current_time() + LAST_S
             while anyio.current_time() < deadline:
@@ -97,6 +99,27 @@ class Streams(Dispatcher[Call]):
                         await self.run(begin)
                     break
             raise
+
+    async def sleep(self, seconds: float) -> None:
+        """Let the calling task wait."""
+        await anyio.sleep(seconds)
+
+    @contextmanager
+    def repeating(self, pause_s: float, step: Callable[[], Awaitable[float | None]]) -> Iterator[None]:
+        """During a block, call *step* in a task of its own. It returns the next pause, or None to stop."""
+
+        async def repeat() -> None:
+            next_s: float | None = pause_s
+            while next_s is not None:
+                await anyio.sleep(next_s)
+                next_s = await step()
+
+        assert self._loop is not None
+        cancel = self._loop.spawn(repeat)
+        try:
+            yield
+        finally:
+            cancel()
 
     def _connect(self, link: Link) -> Socket:
         assert self._loop is not None

@@ -182,19 +182,20 @@ def test_touch_writes_the_value_again_with_another_end() -> None:
     assert (world.get().value, left_s(world)) == (b"session", None)
 
 
-def test_an_update_sets_the_end_keeps_it_or_takes_it_away() -> None:
+def test_an_update_keeps_the_expiry_unless_it_is_given_one() -> None:
     world = World()
     world.put(ttl=10)
-    world.update(lambda old: old + b"1", keep_ttl=True)
+    world.update(lambda old: old + b"1")
     assert left_s(world) == pytest.approx(10, abs=0.1)
     world.update(lambda old: old + b"2", ttl=3)
     assert left_s(world) == 3
-    world.update(lambda old: old + b"3")
-    assert (world.get().value, left_s(world)) == (b"v123", None)
-    world.update(lambda old: old + b"4", keep_ttl=True)
+    world.update(lambda old: old + b"3", ttl=60, keep_ttl=True)
+    assert (world.get().value, left_s(world)) == (b"v123", pytest.approx(3, abs=0.1))
+    world.run(lambda call: call.touch(b"k", None))
+    world.update(lambda old: old + b"4", ttl=60, keep_ttl=True)
     assert left_s(world) is None
-    with pytest.raises(BadRequestError, match="not both"):
-        world.update(lambda old: old, ttl=3, keep_ttl=True)
+    world.update(lambda _: b"new", key=b"other", ttl=60, keep_ttl=True)
+    assert world.get(b"other").expires
 
 
 @pytest.mark.parametrize(

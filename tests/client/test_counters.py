@@ -226,18 +226,3 @@ def test_a_malformed_item_is_never_taken_for_a_count(client, key, item, value):
     client.sorted_map(key).put(f"#counter/0/0/{item}", value)
     with pytest.raises(RefusedError, match="no part of a counter"):
         client.counter(key).value()
-
-
-def test_an_atomic_update_can_keep_the_expiry(client, key):
-    typed, items = client.typed().atomic, client.atomic.sorted_map(key)
-    for keys, change in ((client.atomic, lambda _: "1"), (typed, lambda _: 1), (items, lambda _: "1")):
-        keys.delete(key)
-        keys.update(key, change, ttl=1000, keep_ttl=True)
-        first = keys.get(key).expires
-        keys.update(key, change, ttl=5, keep_ttl=True)
-        keys.update(key, change, keep_ttl=True)
-        assert keys.get(key).expires == pytest.approx(first, abs=5)
-        assert first == pytest.approx(time.time() + 1000, abs=60)
-        keys.update(key, change)
-        keys.update(key, change, ttl=5, keep_ttl=True)
-        assert keys.get(key).expires is None

@@ -52,7 +52,7 @@ def test_calls_of_one_turn_leave_in_one_send(backend, monkeypatch):
 
 def test_calls_cost_no_task_and_no_timer(monkeypatch):
     """The clocks stand still, because the shared alarm is set again whenever it has rung."""
-    monkeypatch.setattr("dynafast.client.aio.monotonic_s", lambda: 100.0)
+    monkeypatch.setattr("dynafast.client.transports.monotonic_s", lambda: 100.0)
 
     async def main():
         loop, made = asyncio.get_running_loop(), []

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dynafast import errors
-from dynafast.errors import ConflictError, DecodeError, DynafastError, RefusedError, RequestError
+from dynafast.errors import BulkError, ConflictError, DecodeError, DynafastError, RefusedError, RequestError
 
 CLASSES = [each for each in vars(errors).values() if inspect.isclass(each) and issubclass(each, DynafastError)]
 COPIES = [lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepcopy]
@@ -18,6 +18,8 @@ COPIES = [lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepc
 def example(kind: type[DynafastError]) -> DynafastError:
     if issubclass(kind, ConflictError):
         return kind([b"one", b"two", b"three"])
+    if issubclass(kind, BulkError):
+        return kind({b"cart": example(RefusedError)}, tried_all=False)
     if issubclass(kind, DecodeError):
         return kind("no JSON", "cart/ada", "milk")
     if issubclass(kind, RequestError):
@@ -32,7 +34,7 @@ def test_copy_of_an_error_says_the_same(kind: type[DynafastError], duplicate: Ca
     error.add_note("seen in worker 3")
     twin = duplicate(error)
     assert type(twin) is kind
-    assert (str(twin), twin.args, vars(twin)) == (str(error), error.args, vars(error))
+    assert (str(twin), repr(twin.args), repr(vars(twin))) == (str(error), repr(error.args), repr(vars(error)))
 
 
 @pytest.mark.parametrize("duplicate", COPIES, ids=["pickle", "copy", "deepcopy"])

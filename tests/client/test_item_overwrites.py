@@ -11,6 +11,7 @@ from dynafast.cli import data
 from dynafast.errors import BadRequestError, TooLargeError, UnavailableError
 from dynafast.sim.scenarios.cluster import NOTICED_S, ScenarioCluster
 from dynafast.sim.workloads.programs import Program
+from tests.client.failures import failures_of
 
 
 @pytest.fixture
@@ -94,6 +95,6 @@ def test_bad_input_deletes_nothing_and_spares_the_other_items(client):
     with pytest.raises(BadRequestError, match="not both"):
         cart.delete("milk", context=written.context, overwrite=True)
     assert "milk" in cart
-    failed = cart.delete_many([too_long, "milk"])
+    failed = failures_of(cart.delete_many, [too_long, "milk"])
     assert {name: type(error) for name, error in failed.items()} == {too_long: TooLargeError}
     assert cart.delete("milk") is None

@@ -8,7 +8,7 @@ from typing import Any
 import anyio
 import pytest
 
-from dynafast import AsyncClient, BadRequestError, Client, DynafastError, lww
+from dynafast import AsyncClient, BadRequestError, BulkError, Client, lww
 from dynafast._ext.client.caller import Caller
 from dynafast.client.calls import Call, batches
 from dynafast.testing import Cluster
@@ -78,13 +78,12 @@ def test_many_keys_are_written_read_and_deleted_each_with_its_outcome(cluster: C
     items = {b"many:%d" % number: b"value %d" % number for number in range(1000)}
     with cluster.client() as client:
         assert client.put_many(items.items()) == {}
-        assert {
-            key: found.value for key, found in client.get_many(items) if not isinstance(found, DynafastError)
-        } == items
-        [(_, refused), (_, found)] = client.get_many([b"", b"many:1"])
-        assert isinstance(refused, BadRequestError)
-        assert not isinstance(found, DynafastError)
-        assert client.put_many([(b"many:0", b"x"), (b"", b"x")]).keys() == {b""}
+        assert {key: found.value for key, found in client.get_many(items)} == items
+        reads = client.get_many([b"", b"many:1"])
+        assert next(reads)[0] == b"many:1"
+        with pytest.raises(BulkError, match="failed for b'': the key must not be empty") as raised:
+            next(reads)
+        assert isinstance(raised.value.failed[b""], BadRequestError)
         assert client.delete_many(key for key in items) == {}
         assert list(client.scan(b"many:")) == []
 

@@ -22,6 +22,7 @@ from dynafast import (
 from dynafast.client.calls import Call
 from dynafast.client.calls.items import NAMES_MAX
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 from tests.client.server import wait_until
 
 Map = SortedMap | AtomicSortedMap
@@ -151,11 +152,11 @@ def test_sizes_are_checked_for_each_item(items: Map, key: bytes) -> None:
     longest = b"n" * (NAMES_MAX - len(key))
     with pytest.raises(TooLargeError, match=f"at most {NAMES_MAX} bytes together"):
         items[longest + b"n"] = b"x"
-    failed = items.put_many({longest: b"x", longest + b"n": b"x", b"large": bytes(8 * 2**20 + 1)})
+    failed = failures_of(items.put_many, {longest: b"x", longest + b"n": b"x", b"large": bytes(8 * 2**20 + 1)})
     assert {name: type(error) for name, error in failed.items()} == dict.fromkeys(
         [longest + b"n", b"large"], TooLargeError
     )
-    assert list(items.delete_many([longest + b"n"])) == [longest + b"n"]
+    assert list(failures_of(items.delete_many, [longest + b"n"])) == [longest + b"n"]
     assert (list(items), list(items.keys(start=longest + b"\0"))) == ([longest], [])
 
 

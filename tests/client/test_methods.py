@@ -11,10 +11,12 @@ from dynafast import (
     AsyncAtomicSortedMap,
     AsyncClient,
     AsyncCounter,
+    AsyncLock,
     AsyncSortedMap,
     AtomicSortedMap,
     Client,
     Counter,
+    Lock,
     SortedMap,
 )
 from dynafast.client.atomic import AsyncAtomic, Atomic
@@ -26,6 +28,7 @@ PAIRS = [
     (Client, AsyncClient),
     (Atomic, AsyncAtomic),
     (Counter, AsyncCounter),
+    (Lock, AsyncLock),
     (SortedMap, AsyncSortedMap),
     (AtomicSortedMap, AsyncAtomicSortedMap),
 ]

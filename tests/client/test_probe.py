@@ -5,6 +5,7 @@ import pytest
 
 from dynafast import AccessDeniedError, AsyncClient, Client, NotReachedError, RefusedError
 from dynafast._ext.client.probe import STRAGGLER_S
+from tests.client.failures import failures_of
 from tests.client.fake import PUT
 from tests.client.server import Server
 from tests.client.world import Door, World
@@ -108,7 +109,8 @@ def test_both_clients_compare() -> None:
 
     with Server(3) as server, Client(server.addresses) as client:
         server[0].cluster = OTHER
-        assert {error.code for error in client.put_many([(b"a", b""), (b"b", b"")]).values()} == {"wrong-cluster"}
+        failed = failures_of(client.put_many, [(b"a", b""), (b"b", b"")])
+        assert {error.code for error in failed.values()} == {"wrong-cluster"}
         with pytest.raises(RefusedError, match="different clusters"):
             anyio.run(put)
         assert server.store.written == []

@@ -12,6 +12,7 @@ import pytest
 from dynafast import AsyncClient, BadRequestError, Client, ConfigError, TooLargeError, Version
 from dynafast.limits import KEY_MAX, VALUE_MAX
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 
 HOUR = timedelta(hours=1)
 WAIT = timedelta(seconds=30)
@@ -54,7 +55,7 @@ def test_bulk_calls(client: Client) -> None:
     assert found == {b"many/a": b"1", b"many/b": b"2", b"many/c": b"3", b"many/d": b"4", b"many/e": b"5"}
     assert client.delete_many(keys, timeout=WAIT) == {}
     assert list(client.scan("many/")) == []
-    assert list(client.put_many({"": "v"})) == list(client.delete_many([""])) == [b""]
+    assert list(failures_of(client.put_many, {"": "v"})) == list(failures_of(client.delete_many, [""])) == [b""]
 
 
 def test_atomic_keys(client: Client) -> None:

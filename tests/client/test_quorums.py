@@ -13,6 +13,7 @@ from dynafast import AsyncClient, Client, ConfigError, UnavailableError, Version
 from dynafast.advice import advice
 from dynafast.protocol import Op
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 from tests.client.server import Server, wait_until
 
 DEFAULTS = {"r": 3, "pr": 2, "w": 1, "pw": 1, "dw": 1, "sloppy": False}
@@ -127,7 +128,7 @@ def test_atomic_keys_and_restores_are_offered_no_lower_quorum(survivor: Cluster)
             with pytest.raises(UnavailableError, match="have no lower quorum") as raised:
                 call()
             assert str(pickle.loads(pickle.dumps(raised.value))) == str(raised.value)
-        ((_, error),) = client.restore_many({"k": [Version(1, 1, 1, bytes(16), b"v")]}, replace=True)
+        (error,) = failures_of(client.restore_many, {"k": [Version(1, 1, 1, bytes(16), b"v")]}, replace=True).values()
         assert str(error) == "needed 2 replicas, reachable 1"
 
 

@@ -16,6 +16,7 @@ import pytest
 
 from dynafast import AsyncClient, BadRequestError, Client, ConflictError, DecodeError, RefusedError, lww
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 
 
 @dataclass
@@ -120,8 +121,8 @@ def test_the_calls_on_keys(client: Client) -> None:
     assert users.delete("ada")
     assert users.delete_many(["user/bob"]) == {}
     assert list(users.scan()) == []
-    assert list(users.put_many({"x" * 5000: ADA})) == ["x" * 5000]
-    assert isinstance(dict(client.typed().get_many([""]))[""], BadRequestError)
+    assert list(failures_of(users.put_many, {"x" * 5000: ADA})) == ["x" * 5000]
+    assert isinstance(failures_of(client.typed().get_many, [""])[""], BadRequestError)
 
 
 def test_the_calls_on_atomic_keys(client: Client) -> None:
@@ -385,7 +386,6 @@ def test_many_atomic_keys_are_read_at_once(client: Client) -> None:
     found = dict(view.get_many(iter(keys)))
     assert [(key, one.value) for key, one in found.items()] == [(key, ADA if key == "7" else None) for key in keys]
     assert found["7"].raw == client.atomic.get("many-atomic/7")
-    (_, refused), (_, read) = client.atomic.get_many(["k" * 5000, "many-atomic/7"])
-    assert (refused.code, read) == ("too-large", found["7"].raw)
+    assert failures_of(view.get_many, ["k" * 5000, "7"])["k" * 5000].code == "too-large"
     with pytest.raises(TypeError, match="put the key in a list"):
         list(client.atomic.get_many("key"))

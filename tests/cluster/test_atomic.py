@@ -36,7 +36,7 @@ def test_versions_and_values(client: Client) -> None:
     atomic = client.atomic
     assert not atomic.get(b"name")
     version = atomic.put(b"name", b"ada", if_absent=True)
-    with pytest.raises(RefusedError, match="another version"):
+    with pytest.raises(RefusedError, match="exists already"):
         atomic.put(b"name", b"bob", if_absent=True)
     assert atomic.get(b"name") == (b"ada", version, None)
     assert atomic.put(b"name", b"eve", if_version=version) > version

@@ -8,6 +8,7 @@ import pytest
 from dynafast import Client, DynafastError
 from dynafast.storage import reserve
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 from tests.cluster.command import run
 from tests.cluster.load import eventually
 from tests.storage.disks import DISK_BYTES, small_disk
@@ -20,7 +21,7 @@ def value_of(key: bytes, size: int) -> bytes:
 def write_until_full(client: Client, stored: list[bytes], size: int, prefix: bytes = b"k") -> None:
     for turn in range(10_000):
         keys = [b"%s/%d/%d" % (prefix, turn, number) for number in range(300_000 // size)]
-        failed = client.put_many((key, value_of(key, size)) for key in keys)
+        failed = failures_of(client.put_many, ((key, value_of(key, size)) for key in keys))
         stored += [key for key in keys if key not in failed]
         if any("disk is full" in str(error) for error in failed.values()):
             return
@@ -67,7 +68,7 @@ def test_a_full_node_restarts_and_frees_space_without_a_larger_disk(tmp_path: Pa
 
         def all_written() -> bool:  # a nearly full node refuses writes while a compaction is pending
             nonlocal again
-            again = {key: again[key] for key in client.put_many(again)}
+            again = {key: again[key] for key in failures_of(client.put_many, again)}
             return not again
 
         eventually(all_written, "the freed space takes new writes")

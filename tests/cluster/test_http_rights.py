@@ -21,6 +21,7 @@ from dynafast.dynamodb import operations
 from dynafast.security.authority import AUTHORITY, NODE_DAYS, Authority
 from dynafast.testing import Cluster
 from dynafast.web.app import make_app
+from tests.client.failures import failures_of
 from tests.web.conftest import web_of
 
 INVALID = ("missing", "foreign", "expired", "revoked")
@@ -122,7 +123,7 @@ def test_the_client_refuses_a_read_tokens_write_that_would_change_nothing(cluste
                     call()
                 except AccessDeniedError as error:
                     found.append(error.code)
-            for failed in (client.delete_many([b"missing"]), items.delete_many([b"a"])):
+            for failed in (failures_of(client.delete_many, [b"missing"]), failures_of(items.delete_many, [b"a"])):
                 found += [error.code for error in failed.values()]
         return found
 

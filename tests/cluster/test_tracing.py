@@ -16,6 +16,7 @@ from opentelemetry.trace import SpanKind
 from dynafast import AsyncClient, Client, SortedMap, tracing
 from dynafast.errors import ConflictError, RefusedError
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 
 NAMES = ["put", "get", "map.put", "map.range", "atomic.lock", "atomic.increment", "scan"]
 
@@ -83,7 +84,7 @@ def test_errors_are_marked_without_their_messages(cluster, spans):
             client.update("a-secret", bytes)
         with pytest.raises(RefusedError):
             client.atomic.put("a-secret", "1", if_version=7)
-        assert client.put_many({"a-secret": "3"}, w=8)
+        assert failures_of(client.put_many, {"a-secret": "3"}, w=8)
     found = [span.attributes.get(error_attributes.ERROR_TYPE) for span in spans()]
     assert found == [None, "ConflictError", "conflict", "bad-request"]
     assert not any("secret" in span.to_json() for span in spans())

@@ -1,14 +1,18 @@
 """The guide works as it is typed, command by command and program by program, on real nodes."""
 
 import re
+import signal
+import subprocess
+import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import httpx
 import pytest
 
 from dynafast.testing import Cluster
-from tests.cluster.load import free_address
+from tests.cluster.load import eventually, free_address
 from tests.docs.typist import ROOT, SKIP, Typist, examples
 
 # `make test` has done this before: the tests run in the environment that it makes.
@@ -64,6 +68,48 @@ def test_programs_print_what_their_comments_say(three: Cluster, tmp_path: Path, 
     with Typist(tmp_path, {**places(three), "10_000": "1_000"}) as reader:
         for program in programs:
             reader.run(program)
+
+
+def test_one_leader_runs_the_job_and_a_frozen_one_is_deposed(tmp_path: Path) -> None:
+    page = (ROOT / "docs/guide/modelling.md").read_text(encoding="utf-8")
+    (program,) = re.findall(r"^```py\n(.*?)^```", page.partition("### A leader")[2], re.M | re.S)
+    logs = [tmp_path / "first", tmp_path / "second"]
+
+    def runs(number: int) -> list[int]:
+        return [int(run) for run in re.findall(r"^run (\d+)\n", logs[number].read_text(), re.M)]
+
+    def await_runs(number: int, more: int) -> None:
+        wanted = len(runs(number)) + more
+        eventually(lambda: len(runs(number)) >= wanted, f"{logs[number].name} runs the job", within_s=60)
+
+    with Cluster(3, partitions=8) as cluster, ExitStack() as started:
+        here = {'"127.0.0.1:7411"': repr(cluster.addresses), "ttl=10": "ttl=3", "sleep(60)": "sleep(0.05)"}
+        for old, new in here.items():
+            program = program.replace(old, new)
+
+        def start(log: Path) -> subprocess.Popen[bytes]:
+            with log.open("w") as out:
+                process = started.enter_context(
+                    subprocess.Popen([sys.executable, "-c", program], stdout=out, stderr=out)
+                )
+            started.callback(process.kill)
+            return process
+
+        first = start(logs[0])
+        await_runs(0, 1)
+        second = start(logs[1])
+        cluster.nodes[0].kill()
+        await_runs(0, 80)  # longer than the TTL
+        assert runs(1) == []
+        first.send_signal(signal.SIGSTOP)
+        await_runs(1, 3)
+        first.send_signal(signal.SIGCONT)
+        eventually(lambda: "standing by" in logs[0].read_text(), "the first learns that it is deposed")
+        await_runs(1, 10)
+        assert max(runs(0)) < min(runs(1))
+        second.kill()
+        await_runs(0, 1)
+        assert runs(0)[-1] > max(runs(1))
 
 
 def test_an_index_follows_the_change_feed(tmp_path: Path) -> None:

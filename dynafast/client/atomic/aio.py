@@ -1,30 +1,22 @@
 """The methods of atomic keys. `blocking` is generated from this module."""
 
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AbstractContextManager, asynccontextmanager
 from datetime import timedelta
 from functools import partial
-from os import urandom
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING
 
 from dynafast._ext.client.arguments import check_value
-from dynafast.client.atomic_calls import acquire, change, delete, increment, put, read, release, update
-from dynafast.client.calls import Call, CallSteps
-from dynafast.client.calls.bulk import key_batches
+from dynafast.client.atomic_calls import change, delete, increment, put, read, update
+from dynafast.client.calls import Call
+from dynafast.client.calls.bulk import key_batches, raising, successes
 from dynafast.client.maps.aio import AsyncAtomicSortedMap
 from dynafast.client.paging import async_entries
 from dynafast.client.results import AtomicValue
-from dynafast.errors import DynafastError, WriteUncertainError
+from dynafast.client.transports import AsyncTransport
+from dynafast.errors import DynafastError
 
-LOCK_ID_SIZE = 16
-
-_T = TypeVar("_T")
-
-
-class _Transport(Protocol):
-    async def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T: ...
-    async def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None: ...
-    def needed(self) -> AbstractContextManager[None]: ...
+if TYPE_CHECKING:
+    from dynafast.client.locks.aio import AsyncLock
 
 
 class AsyncAtomic:
@@ -38,10 +30,11 @@ class AsyncAtomic:
     - `WriteUncertainError`: the change may have been done, or may still be.
     - `UnavailableError`, and those that `Client` lists: nothing was changed.
 
-    *timeout* is the number of seconds for the call; None: the timeout of the client.
+    *timeout* is the number of seconds for the call; None: the timeout of the client. Every write takes *fence*, as
+    `put` does.
     """
 
-    def __init__(self, transport: _Transport) -> None:
+    def __init__(self, transport: AsyncTransport) -> None:
         self._transport = transport
         self._run = transport.run
 
@@ -57,13 +50,15 @@ class AsyncAtomic:
 
     async def get_many(
         self, keys: Iterable[bytes | str], *, timeout: float | timedelta | None = None
-    ) -> AsyncIterator[tuple[bytes, AtomicValue | DynafastError]]:
-        """Read many keys, as `Client.get_many` does; yield each with its result, or with the error of its read.
+    ) -> AsyncIterator[tuple[bytes, AtomicValue]]:
+        """Read many keys, as `Client.get_many` does, and yield each with its result. Raise `BulkError` if any fails.
 
         Each read is linearizable, but together they are not a snapshot.
         """
-        for batch, _ in key_batches(keys):
-            for entry in await self._run(partial(Call.get_many_atomic, keys=batch, timeout=timeout)):
+        failed: dict[bytes, DynafastError] = {}
+        for batch, _ in raising(key_batches(keys), failed):
+            begin = partial(Call.get_many_atomic, keys=batch, timeout=timeout)
+            for entry in successes(await self._run(begin), failed):
                 yield entry
 
     async def put(
@@ -116,6 +111,7 @@ class AsyncAtomic:
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
+        fence: int | None = None,
         timeout: float | timedelta | None = None,
     ) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
@@ -123,13 +119,20 @@ class AsyncAtomic:
         Values are decimal numbers of 64 bits. The value expires after *ttl* seconds. Without *ttl*, its expiry stays.
         With *keep_ttl*, *ttl* applies only to a key without a value, as the window of a rate limiter needs.
         """
-        return await self._run(lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))
+        return await self._run(
+            lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout)
+        )
 
     async def expire(
-        self, key: bytes | str, ttl: float | timedelta | None, *, timeout: float | timedelta | None = None
+        self,
+        key: bytes | str,
+        ttl: float | timedelta | None,
+        *,
+        fence: int | None = None,
+        timeout: float | timedelta | None = None,
     ) -> bool:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
-        return bool(await self._run(lambda call: change(call, key, "expire", ttl=ttl, timeout=timeout)))
+        return bool(await self._run(lambda call: change(call, key, "expire", fence=fence, ttl=ttl, timeout=timeout)))
 
     async def update(
         self,
@@ -138,15 +141,17 @@ class AsyncAtomic:
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
+        fence: int | None = None,
         timeout: float | timedelta | None = None,
     ) -> bytes:
         """Call *function* with the value of a key, and write what it returns. Return that.
 
         The function gets None if the key has no value. If somebody else changes the key meanwhile, it is called again
-        with the new value. *ttl*: seconds after which the new value expires; None: never. With *keep_ttl*, an
-        existing value keeps its expiry, and *ttl* applies only to a key without a value.
+        with the new value. *ttl* and *keep_ttl* are as for `increment`.
         """
-        return await self._run(lambda call: update(call, key, function, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))
+        return await self._run(
+            lambda call: update(call, key, function, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout)
+        )
 
     async def items(
         self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None
@@ -172,34 +177,22 @@ class AsyncAtomic:
         """Yield the atomic items of all keys that begin with *prefix*, as `Client.scan_items` yields ordinary ones."""
         return async_entries(self._run, partial(Call.item_page, prefix=prefix, atomic=True, timeout=timeout))
 
-    @asynccontextmanager
-    async def lock(
-        self, name: bytes | str, ttl: float | timedelta, *, timeout: float | timedelta | None = None
-    ) -> AsyncIterator[int]:
-        """Hold a lock in a ``with`` block. The block gets a fencing token, which is higher for each holder.
-
-        The lock is an atomic key. It is free again after *ttl* seconds even if its holder still works, or sleeps. So
-        pass the number as *fence* to each `put` that the lock protects: then a late holder changes nothing.
+    def lock(
+        self,
+        name: bytes | str,
+        ttl: float | timedelta,
+        *,
+        timeout: float | timedelta | None = None,
+        renew: bool = False,
+    ) -> "AsyncLock":
+        """Return a `Lock`, to hold in a ``with`` block. This sends no request.
 
         Args:
-            name: the key.
-            ttl: seconds for which the lock is held at most.
-            timeout: seconds to wait for the lock; None: the timeout of the client.
-
-        Raises:
-            RefusedError: somebody else held the lock all the time; the code is ``conflict``.
+            name: the atomic key that is the lock.
+            ttl: seconds after which the lock is free again, unless it is extended.
+            timeout: seconds to wait for the lock. 0: try once; ``math.inf``: no limit; None: the timeout of the client.
+            renew: extend the lock in the background after each third of *ttl*, for as long as the block runs.
         """
-        id = urandom(LOCK_ID_SIZE)
-        begin_release: Callable[[Call], CallSteps[object]] | None = partial(release, name=name, id=id)
-        with self._transport.needed():
-            try:
-                try:
-                    version = await self._run(lambda call: acquire(call, name, id, ttl, timeout))
-                except DynafastError as error:
-                    begin_release = begin_release if isinstance(error, WriteUncertainError) else None
-                    raise
-                begin_release = partial(change, key=name, action="delete", version=version)
-                yield version
-            finally:
-                if begin_release is not None:
-                    await self._transport.run_last(begin_release)  # if that fails, the lock expires by itself
+        from dynafast.client.locks.aio import AsyncLock
+
+        return AsyncLock(self._transport, name, ttl, timeout=timeout, renew=renew)

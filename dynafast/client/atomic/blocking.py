@@ -2,30 +2,22 @@
 """The blocking counterpart of the module `aio`."""
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
 from datetime import timedelta
 from functools import partial
-from os import urandom
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING
 
 from dynafast._ext.client.arguments import check_value
-from dynafast.client.atomic_calls import acquire, change, delete, increment, put, read, release, update
-from dynafast.client.calls import Call, CallSteps
-from dynafast.client.calls.bulk import key_batches
+from dynafast.client.atomic_calls import change, delete, increment, put, read, update
+from dynafast.client.calls import Call
+from dynafast.client.calls.bulk import key_batches, raising, successes
 from dynafast.client.maps.blocking import AtomicSortedMap
 from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue
-from dynafast.errors import DynafastError, WriteUncertainError
+from dynafast.client.transports import Transport
+from dynafast.errors import DynafastError
 
-LOCK_ID_SIZE = 16
-
-_T = TypeVar("_T")
-
-
-class _Transport(Protocol):
-    def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T: ...
-    def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None: ...
-    def needed(self) -> AbstractContextManager[None]: ...
+if TYPE_CHECKING:
+    from dynafast.client.locks.blocking import Lock
 
 
 class Atomic:
@@ -39,10 +31,11 @@ class Atomic:
     - `WriteUncertainError`: the change may have been done, or may still be.
     - `UnavailableError`, and those that `Client` lists: nothing was changed.
 
-    *timeout* is the number of seconds for the call; None: the timeout of the client.
+    *timeout* is the number of seconds for the call; None: the timeout of the client. Every write takes *fence*, as
+    `put` does.
     """
 
-    def __init__(self, transport: _Transport) -> None:
+    def __init__(self, transport: Transport) -> None:
         self._transport = transport
         self._run = transport.run
 
@@ -58,13 +51,15 @@ class Atomic:
 
     def get_many(
         self, keys: Iterable[bytes | str], *, timeout: float | timedelta | None = None
-    ) -> Iterator[tuple[bytes, AtomicValue | DynafastError]]:
-        """Read many keys, as `Client.get_many` does; yield each with its result, or with the error of its read.
+    ) -> Iterator[tuple[bytes, AtomicValue]]:
+        """Read many keys, as `Client.get_many` does, and yield each with its result. Raise `BulkError` if any fails.
 
         Each read is linearizable, but together they are not a snapshot.
         """
-        for batch, _ in key_batches(keys):
-            yield from self._run(partial(Call.get_many_atomic, keys=batch, timeout=timeout))
+        failed: dict[bytes, DynafastError] = {}
+        for batch, _ in raising(key_batches(keys), failed):
+            begin = partial(Call.get_many_atomic, keys=batch, timeout=timeout)
+            yield from successes(self._run(begin), failed)
 
     def put(
         self,
@@ -114,6 +109,7 @@ class Atomic:
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
+        fence: int | None = None,
         timeout: float | timedelta | None = None,
     ) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
@@ -121,13 +117,20 @@ class Atomic:
         Values are decimal numbers of 64 bits. The value expires after *ttl* seconds. Without *ttl*, its expiry stays.
         With *keep_ttl*, *ttl* applies only to a key without a value, as the window of a rate limiter needs.
         """
-        return self._run(lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))
+        return self._run(
+            lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout)
+        )
 
     def expire(
-        self, key: bytes | str, ttl: float | timedelta | None, *, timeout: float | timedelta | None = None
+        self,
+        key: bytes | str,
+        ttl: float | timedelta | None,
+        *,
+        fence: int | None = None,
+        timeout: float | timedelta | None = None,
     ) -> bool:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
-        return bool(self._run(lambda call: change(call, key, "expire", ttl=ttl, timeout=timeout)))
+        return bool(self._run(lambda call: change(call, key, "expire", fence=fence, ttl=ttl, timeout=timeout)))
 
     def update(
         self,
@@ -136,15 +139,17 @@ class Atomic:
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
+        fence: int | None = None,
         timeout: float | timedelta | None = None,
     ) -> bytes:
         """Call *function* with the value of a key, and write what it returns. Return that.
 
         The function gets None if the key has no value. If somebody else changes the key meanwhile, it is called again
-        with the new value. *ttl*: seconds after which the new value expires; None: never. With *keep_ttl*, an
-        existing value keeps its expiry, and *ttl* applies only to a key without a value.
+        with the new value. *ttl* and *keep_ttl* are as for `increment`.
         """
-        return self._run(lambda call: update(call, key, function, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))
+        return self._run(
+            lambda call: update(call, key, function, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout)
+        )
 
     def items(
         self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None
@@ -169,34 +174,22 @@ class Atomic:
         """Yield the atomic items of all keys that begin with *prefix*, as `Client.scan_items` yields ordinary ones."""
         return entries(self._run, partial(Call.item_page, prefix=prefix, atomic=True, timeout=timeout))
 
-    @contextmanager
     def lock(
-        self, name: bytes | str, ttl: float | timedelta, *, timeout: float | timedelta | None = None
-    ) -> Iterator[int]:
-        """Hold a lock in a ``with`` block. The block gets a fencing token, which is higher for each holder.
-
-        The lock is an atomic key. It is free again after *ttl* seconds even if its holder still works, or sleeps. So
-        pass the number as *fence* to each `put` that the lock protects: then a late holder changes nothing.
+        self,
+        name: bytes | str,
+        ttl: float | timedelta,
+        *,
+        timeout: float | timedelta | None = None,
+        renew: bool = False,
+    ) -> "Lock":
+        """Return a `Lock`, to hold in a ``with`` block. This sends no request.
 
         Args:
-            name: the key.
-            ttl: seconds for which the lock is held at most.
-            timeout: seconds to wait for the lock; None: the timeout of the client.
-
-        Raises:
-            RefusedError: somebody else held the lock all the time; the code is ``conflict``.
+            name: the atomic key that is the lock.
+            ttl: seconds after which the lock is free again, unless it is extended.
+            timeout: seconds to wait for the lock. 0: try once; ``math.inf``: no limit; None: the timeout of the client.
+            renew: extend the lock in the background after each third of *ttl*, for as long as the block runs.
         """
-        id = urandom(LOCK_ID_SIZE)
-        begin_release: Callable[[Call], CallSteps[object]] | None = partial(release, name=name, id=id)
-        with self._transport.needed():
-            try:
-                try:
-                    version = self._run(lambda call: acquire(call, name, id, ttl, timeout))
-                except DynafastError as error:
-                    begin_release = begin_release if isinstance(error, WriteUncertainError) else None
-                    raise
-                begin_release = partial(change, key=name, action="delete", version=version)
-                yield version
-            finally:
-                if begin_release is not None:
-                    self._transport.run_last(begin_release)  # if that fails, the lock expires by itself
+        from dynafast.client.locks.blocking import Lock
+
+        return Lock(self._transport, name, ttl, timeout=timeout, renew=renew)

@@ -9,6 +9,7 @@ from dynafast._ext.clock import to_seconds
 from dynafast.client.calls.base import BaseCalls, Step
 from dynafast.client.results import AtomicValue
 from dynafast.errors import (
+    BadRequestError,
     DynafastError,
     PeerProtocolError,
     RefusedError,
@@ -90,6 +91,26 @@ class AtomicCalls(BaseCalls):
 def atomic_value(value: bytes | None, version: int, end: int) -> AtomicValue:
     """Return what a node has read of an atomic key as users see it."""
     return AtomicValue(value, 0 if value is None else version, to_seconds(end) if end else None)
+
+
+def fence_option(fence: int | None) -> dict[str, object]:
+    """Return the options of a change that carries a fencing token, or none."""
+    return {} if fence is None else {"fence": checked_version("fence", fence)}
+
+
+def checked_version(name: str, value: object) -> int:
+    """Return the argument *name*. Raises an error unless it can be a version or a fencing token."""
+    number = checked_integer(name, value)
+    if not 0 <= number < 2**63:
+        raise BadRequestError(f"{name} must be a version or a fencing token, got {number}")
+    return number
+
+
+def checked_integer(name: str, value: object) -> int:
+    """Return the argument *name*. Raises `TypeError` unless it is an integer."""
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise TypeError(f"{name} must be an integer, not {type(value).__name__}")
+    return value
 
 
 def is_wrong_type(error: DynafastError) -> bool:

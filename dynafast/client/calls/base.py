@@ -8,14 +8,16 @@ from dynafast._ext.client.arguments import read_options, write_options
 from dynafast._ext.client.caller import Caller
 from dynafast._ext.client.exchange import Exchange, Steps, Wait
 from dynafast._ext.client.messages import Done, Request
+from dynafast._ext.clock import to_seconds
 from dynafast.address import parse_address
-from dynafast.client.results import GetResult
+from dynafast.client.results import AtomicValue, GetResult
 from dynafast.client.secure import SCHEME
 from dynafast.errors import AccessDeniedError, DynafastError, PeerProtocolError
 from dynafast.tokens import check_may_write
 
 BATCH_COUNT = 128  # keys of one bulk call
 TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
+TTL_MIN_S = 0.001
 _A = TypeVar("_A")
 _T = TypeVar("_T")
 _Read = TypeVar("_Read", Done, GetResult)
@@ -80,6 +82,18 @@ class BaseCalls(Caller):
     def random(self, most: float) -> float:
         """Return a random number up to *most*."""
         return self._core.random.uniform(0.0, most)
+
+    def ttl_after_update(
+        self, found: GetResult | AtomicValue, ttl: float | timedelta | None, *, keep_ttl: bool
+    ) -> float | timedelta | None:
+        """Return the TTL for the value that replaces *found* in an update. It keeps the expiry unless given a *ttl*."""
+        if not found or (ttl is not None and not keep_ttl):
+            return ttl
+        return None if found.expires is None else max(self.time_until(found.expires), TTL_MIN_S)
+
+    def time_until(self, expires: float) -> float:
+        """Return the seconds from now until a moment of the cluster's time."""
+        return expires - to_seconds(self._core.time)
 
     def _change_options(
         self,

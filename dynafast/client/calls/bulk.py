@@ -11,9 +11,9 @@ from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, Step
 from dynafast.client.calls.keys import needs_tombstone
 from dynafast.client.calls.misses import MissCalls, reached_only_fallbacks
 from dynafast.client.results import GetResult, PutResult, lww
-from dynafast.errors import DynafastError
+from dynafast.errors import BulkError, DynafastError
 
-FAILURES_MAX = 10_000  # outcomes that `put_many` and `delete_many` remember
+FAILURES_MAX = 10_000  # after which a bulk call begins no further batch
 _T = TypeVar("_T")
 _Key = TypeVar("_Key", bound=bytes | str)
 
@@ -144,10 +144,28 @@ def pair_batches(pairs: Pairs[bytes | str], what: str = "a key") -> Iterator[tup
     return batches(map(as_pair, each_pair(pairs), repeat(what)), itemgetter(slice(1, None)))
 
 
+def raising(batches: Iterable[_T], failed: Mapping[bytes, DynafastError]) -> Iterator[_T]:
+    """Yield the batches of a bulk call, whose loop fills *failed*. Then raise `BulkError` if a key has failed."""
+    for batch in batches:
+        if len(failed) >= FAILURES_MAX:
+            raise BulkError(failed, tried_all=False)
+        yield batch
+    if failed:
+        raise BulkError(failed)
+
+
+def successes(
+    outcomes: Iterable[tuple[bytes, _T | DynafastError]], failed: dict[bytes, DynafastError]
+) -> Iterator[tuple[bytes, _T]]:
+    """Yield the keys that have a result, and add the others to *failed*."""
+    for key, outcome in outcomes:
+        if isinstance(outcome, DynafastError):
+            failed[key] = outcome
+        else:
+            yield key, outcome
+
+
 def note_failures(failed: dict[bytes, DynafastError], keys: Sequence[bytes], results: Sequence[object]) -> None:
-    """Add to *failed* the errors among the results of *keys*. Raise the last one if there are too many."""
-    for key, result in zip(keys, results, strict=True):
-        if isinstance(result, DynafastError):
-            failed[key] = result
-            if len(failed) >= FAILURES_MAX:
-                raise result
+    """Add to *failed* the errors among the results of *keys*."""
+    outcomes = zip(keys, results, strict=True)
+    failed.update({key: result for key, result in outcomes if isinstance(result, DynafastError)})

@@ -9,7 +9,7 @@ from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.keys import item_key
 from dynafast.advice import without_degrade
-from dynafast.client.calls.atomic import atomic_value
+from dynafast.client.calls.atomic import atomic_value, fence_option
 from dynafast.client.calls.base import BATCH_COUNT, Step
 from dynafast.client.calls.bulk import BulkCalls, key_batches, note_failures
 from dynafast.client.calls.keys import can_touch
@@ -53,6 +53,11 @@ class Items:
         for name, value in ordinary.items():
             if self.atomic and value is not None:
                 raise BadRequestError(f"{name} does not apply to atomic items, which always use a majority")
+
+    def check_fence(self, fence: int | None) -> None:
+        """Raise an error if ordinary items are given a fencing token."""
+        if fence is not None and not self.atomic:
+            raise BadRequestError("fence protects only atomic keys and items: use atomic.sorted_map()")
 
 
 class RawPage(NamedTuple):
@@ -136,6 +141,15 @@ class ItemCalls(BulkCalls, ScanCalls):
                 return RawPage(rows, cursor, time, primaries, fallbacks, response.degraded)
         raise PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]")
 
+    def _item_options(
+        self, items: Items, *, fence: int | None = None, **quorum: Any
+    ) -> tuple[dict[str, object], dict[str, object]]:
+        """Do as `_change_options` does, but refuse the options that only the other kind of item has."""
+        items.check_options(**quorum)
+        items.check_fence(fence)
+        reads, options = self._change_options(**quorum)
+        return reads, options | fence_option(fence)
+
     def put_items(
         self,
         items: Items,
@@ -148,8 +162,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         **quorum: Any,
     ) -> Generator[Step, Any, None]:
         """Write several items at the same time, and add to *failed* the error of each that failed."""
-        items.check_options(**quorum)
-        _, options = self._change_options(**quorum)
+        _, options = self._item_options(items, **quorum)
         if overwrite and not items.atomic:
             options["overwrite"] = True
         if ttl is not None:
@@ -172,14 +185,14 @@ class ItemCalls(BulkCalls, ScanCalls):
         *,
         overwrite: bool = False,
         timeout: float | timedelta | None = None,
+        fence: int | None = None,
         **quorum: Any,
     ) -> Generator[Step, Any, None]:
         """Delete several items at the same time, and add to *failed* the error of each that failed."""
-        items.check_options(**quorum)
+        reads, options = self._item_options(items, fence=fence, **quorum)
         if overwrite and not items.atomic:
             yield from self._delete_like_keys(items, names, failed, timeout=timeout, **quorum)
             return
-        reads, options = self._change_options(**quorum)
         if not self._may_write(names, failed):
             return
         removals: list[tuple[bytes, bytes | None]] = [(item, None) for item in names]
@@ -228,8 +241,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         **quorum: Any,
     ) -> Generator[Step, Any, Page[bytes]]:
         """Delete the next items of a range, and return their names. Raises the first error."""
-        items.check_options(**quorum)
-        _, options = self._change_options(**quorum)
+        _, options = self._item_options(items, **quorum)
         self._check_may_write()
         reads: dict[str, Any] = {"r": r, "pr": pr}
         if not items.atomic:
@@ -257,8 +269,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         **quorum: Any,
     ) -> Generator[Step, Any, Page[tuple[bytes, bool]]]:
         """Give the next items a new TTL. Return each name with False if the item still needs a `touch` of its own."""
-        items.check_options(**quorum)
-        reads, options = self._change_options(**quorum)
+        reads, options = self._item_options(items, **quorum)
         options["ttl"] = ttl_ms(ttl)
         self._check_may_write()
         listed, cursor = yield from self.range_page(
@@ -300,6 +311,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         *,
         atomic: bool,
         timeout: float | timedelta | None = None,
+        fence: int | None = None,
         **quorum: Any,
     ) -> Generator[Step, Any, Page[bytes]]:
         """Delete the next keys, or items, whose wire keys begin with *prefix*; return them. Raises the first error."""
@@ -314,7 +326,8 @@ class ItemCalls(BulkCalls, ScanCalls):
         for batch, _ in key_batches(keys):
             if atomic:
                 self._renew_limit(timeout)
-                _raise_first((yield from self._together(self._changing, [(key, "delete", None, {}) for key in batch])))
+                deletes = [(key, "delete", None, fence_option(fence)) for key in batch]
+                _raise_first((yield from self._together(self._changing, deletes)))
             else:
                 failed: dict[bytes, DynafastError] = {}
                 yield from self.delete_many(batch, failed, timeout=timeout, **quorum)

@@ -6,11 +6,10 @@ from typing import Any
 
 from dynafast._ext.client.arguments import as_key, as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
-from dynafast._ext.clock import to_ms
 from dynafast.client.calls.base import CallSteps, Step, asked
 from dynafast.client.calls.misses import Miss, MissCalls, miss_in, reached_only_fallbacks, unproven_miss
 from dynafast.client.results import GetResult, PutResult, lww
-from dynafast.errors import BadRequestError, OverloadedError, RefusedError, UnavailableError
+from dynafast.errors import OverloadedError, RefusedError, UnavailableError
 
 CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
 CAN_TOUCH = 8  # a flag in the receipt of a get (docs/reference/protocol.md)
@@ -109,7 +108,7 @@ class KeyCalls(MissCalls):
         self, key: bytes | str, ttl: float | timedelta | None, **options: Any
     ) -> Generator[Step, Any, PutResult | None]:
         """Give the key's value another expiry, or merge its siblings as an update does. Return None if it has none."""
-        return self._replace(key, None, ttl=ttl, keep_ttl=False, **options)
+        return self._replace(key, None, ttl=ttl, **options)
 
     def _replace(
         self,
@@ -122,14 +121,12 @@ class KeyCalls(MissCalls):
         **quorums: Any,
     ) -> Generator[Step, Any, PutResult | None]:
         """Replace the value of a key by what *function* makes of it; None: by itself, unless there is no value."""
-        if keep_ttl and ttl is not None:
-            raise BadRequestError("pass keep_ttl or ttl, not both")
         reads, options = self._change_options(**quorums)
         if self._resolver is lww:
             reads["newest"] = True
         options["only"] = True
         if ttl is not None:
-            options["ttl"] = ttl_ms(ttl)
+            ttl_ms(ttl)  # raises for a bad one, even if it is not needed
         key = as_key(key)
         self._limit(timeout)
         turn = self._core.take_turn(key, self._owner)
@@ -150,11 +147,10 @@ class KeyCalls(MissCalls):
                 options.pop("touch", None)
                 if function is None and can_touch(found):
                     options["touch"] = True
-                if keep_ttl:
-                    options.pop("ttl", None)
-                    if found.expires is not None:
-                        end = max(version.end for version in found.versions)
-                        options["ttl"] = max(1, to_ms(end - self._core.time))
+                options.pop("ttl", None)
+                new_ttl = ttl if function is None else self.ttl_after_update(found, ttl, keep_ttl=keep_ttl)
+                if new_ttl is not None:
+                    options["ttl"] = ttl_ms(new_ttl)
                 try:
                     return (yield from self._writing(PutResult, key, new, found.context, options, None))
                 except RefusedError as error:

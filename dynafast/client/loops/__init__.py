@@ -1,6 +1,6 @@
 """What the asynchronous client needs from an event loop. `on_asyncio` and `on_trio` provide it."""
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Coroutine, Generator
 from functools import partial
 from types import TracebackType
 from typing import Any, Protocol
@@ -109,6 +109,12 @@ class Loop(Protocol):
 
     def is_current(self) -> bool:
         """Whether the caller runs in this event loop."""
+
+    def has_ended(self) -> bool:
+        """Whether the event loop itself has ended, so that it will call nothing any more."""
+
+    def spawn(self, function: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], object]:
+        """Run *function* in a task of its own, until `close` at most. Return the function that cancels it."""
 
     def soon(self) -> None:
         """Call *turn* after the tasks that can run now. This works after `close` too."""

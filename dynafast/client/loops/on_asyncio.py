@@ -8,7 +8,8 @@ import asyncio
 import os
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from contextvars import Context
 from ipaddress import ip_address
 from types import TracebackType
@@ -32,6 +33,7 @@ class AsyncioLoop:
         self._context = Context()  # the callbacks serve all tasks, and must not keep the variables of one alive
         self._alarm: asyncio.TimerHandle | None = None
         self._connecting: set[asyncio.Task[None]] = set()
+        self._spawned: set[asyncio.Task[None]] = set()
         self._buffer = memoryview(bytearray(RECEIVE_SIZE))  # each read is copied out at once, so all sockets share it
         self.create_future: Callable[[], Future] = self._loop.create_future
 
@@ -42,16 +44,31 @@ class AsyncioLoop:
         self, _kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None, /
     ) -> None:
         """See `Loop`."""
+        if self.has_ended():
+            return
         if self._alarm is not None:
             self._alarm.cancel()
+        for task in self._spawned:
+            task.cancel()
         with anyio.CancelScope(shield=True):
-            if self._connecting:
-                await asyncio.wait(self._connecting)
+            if tasks := self._connecting | self._spawned:
+                await asyncio.wait(tasks)
             await asyncio.sleep(0)  # a transport closes its socket in the next turn
 
     def is_current(self) -> bool:
         """See `Loop`."""
         return asyncio._get_running_loop() is self._loop
+
+    def has_ended(self) -> bool:
+        """See `Loop`."""
+        return self._loop.is_closed()
+
+    def spawn(self, function: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], object]:
+        """See `Loop`."""
+        task = self._loop.create_task(function(), context=Context())
+        self._spawned.add(task)
+        task.add_done_callback(self._spawned.discard)
+        return task.cancel
 
     def soon(self) -> None:
         """See `Loop`."""
@@ -99,11 +116,22 @@ class _AsyncioSocket(asyncio.BufferedProtocol):
             transport.write(data)
 
     def close(self) -> None:
+        if self.connecting.get_loop().is_closed():
+            self._end_without_loop()
+            return
         self.connecting.cancel()
         if self._process != current_process():
             self._leave_to_parent()
         if self._transport is not None:
             self._transport.abort()
+
+    def _end_without_loop(self) -> None:
+        """End the connection. Only its event loop can close a transport, so the garbage collector gets that."""
+        transport = self._transport
+        self._transport = None
+        if transport is not None and not transport.is_closing() and self._process == current_process():
+            with suppress(OSError):
+                transport.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
 
     def _leave_to_parent(self) -> None:
         """Replace the transport's socket with one whose connection has ended.

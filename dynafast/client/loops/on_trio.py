@@ -4,7 +4,7 @@ The tasks are shielded, and end when the client is closed. So a cancelled task c
 cancelled scope contains the whole client.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Coroutine, Generator
 from types import TracebackType
 from typing import Any
 
@@ -26,6 +26,7 @@ class TrioLoop:
         self._tasks = anyio.create_task_group()
         self._scope, self._alarm = trio.CancelScope(shield=True), trio.CancelScope()
         self._wanted = trio.Event()
+        self._spawned: set[trio.CancelScope] = set()
 
     async def open(self) -> None:
         """See `Loop`."""
@@ -36,7 +37,8 @@ class TrioLoop:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """See `Loop`."""
-        self._scope.cancel()
+        for scope in (self._scope, *self._spawned):
+            scope.cancel()
         self.soon()  # in place of a turn that the task was about to take
         if isinstance(error, trio.Cancelled):
             await self._tasks.__aexit__(kind, error, trace)
@@ -49,6 +51,23 @@ class TrioLoop:
             return current_trio_token() is self._token and current_process() == self._process
         except RuntimeError:  # trio does not run in this thread
             return False
+
+    def has_ended(self) -> bool:
+        """See `Loop`. A run of trio cannot end while the client has tasks in it."""
+        return False
+
+    def spawn(self, function: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], object]:
+        """See `Loop`."""
+        scope = trio.CancelScope(shield=True)
+
+        async def run() -> None:
+            with scope:
+                await function()
+            self._spawned.remove(scope)
+
+        self._tasks.start_soon(run)
+        self._spawned.add(scope)
+        return scope.cancel
 
     def soon(self) -> None:
         """See `Loop`."""

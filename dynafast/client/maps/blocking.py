@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast.client import atomic_calls
 from dynafast.client.calls import Call
-from dynafast.client.calls.bulk import Pairs, key_batches, pair_batches
+from dynafast.client.calls.bulk import Pairs, key_batches, pair_batches, raising
 from dynafast.client.calls.items import Items, RangeReader
 from dynafast.client.maps.operators import Operators
 from dynafast.client.maps.options import (
@@ -18,9 +18,13 @@ from dynafast.client.maps.options import (
     Conditions,
     DeleteOptions,
     DeleteRangeOptions,
+    Fenced,
+    MapDeleteOptions,
+    MapPutOptions,
     PutOptions,
     RangeOptions,
     ReadOptions,
+    RenewOptions,
     Timeout,
     UpdateOptions,
     check_names,
@@ -109,26 +113,28 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         """Return how many items a `range` has. This reads all of them."""
         return length(self.range(**options))
 
-    def put_many(self, pairs: Pairs[bytes | str], **options: Unpack[PutOptions]) -> dict[bytes, DynafastError]:
-        """Write pairs of name and value, or a dict, as `Client.put_many` does. Return the error of each that failed.
+    def put_many(self, pairs: Pairs[bytes | str], **options: Unpack[MapPutOptions]) -> dict[bytes, DynafastError]:
+        """Write pairs of name and value, or a dict, as `Client.put_many` does. Raise `BulkError` if any fails.
 
-        Each item is a write of its own. Atomic items take only *ttl* and *timeout*, and are always replaced.
+        Each item is a write of its own. Atomic items take only *ttl*, *fence* and *timeout*, and are always replaced.
         """
-        check_names("put_many()", options, PutOptions)
+        check_names("put_many()", options, MapPutOptions)
         options.setdefault("overwrite", self._overwrite)
         options["ttl"] = self._or_default(options.get("ttl"))
         failed: dict[bytes, DynafastError] = {}
-        for batch, size in pair_batches(pairs, "the name of an item"):
+        for batch, size in raising(pair_batches(pairs, "the name of an item"), failed):
             begin = partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options)
             self._run(begin, size=size)
         return failed
 
-    def delete_many(self, names: Iterable[bytes | str], **options: Unpack[DeleteOptions]) -> dict[bytes, DynafastError]:
-        """Delete many items, each as `delete` does. Return the error of each item that failed."""
-        check_names("delete_many()", options, DeleteOptions)
+    def delete_many(
+        self, names: Iterable[bytes | str], **options: Unpack[MapDeleteOptions]
+    ) -> dict[bytes, DynafastError]:
+        """Delete many items, each as `delete` does. Raise `BulkError` if any fails, after trying all."""
+        check_names("delete_many()", options, MapDeleteOptions)
         options.setdefault("overwrite", self._overwrite)
         failed: dict[bytes, DynafastError] = {}
-        for batch, _ in key_batches(names, "the name of an item"):
+        for batch, _ in raising(key_batches(names, "the name of an item"), failed):
             self._run(partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options))
         return failed
 
@@ -143,16 +149,16 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         options.setdefault("overwrite", self._overwrite)
         return length(entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
 
-    def clear(self, **options: Unpack[DeleteOptions]) -> int:
+    def clear(self, **options: Unpack[MapDeleteOptions]) -> int:
         """Delete all items, as `delete_range` does without bounds. Return how many were deleted."""
-        check_names("clear()", options, DeleteOptions)
+        check_names("clear()", options, MapDeleteOptions)
         return self.delete_range(**options)
 
     @overload
-    def pop(self, item: bytes | str, **options: Unpack[DeleteOptions]) -> bytes: ...
+    def pop(self, item: bytes | str, **options: Unpack[MapDeleteOptions]) -> bytes: ...
     @overload
-    def pop(self, item: bytes | str, default: _Default, **options: Unpack[DeleteOptions]) -> bytes | _Default: ...
-    def pop(self, item: bytes | str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[DeleteOptions]) -> Any:
+    def pop(self, item: bytes | str, default: _Default, **options: Unpack[MapDeleteOptions]) -> bytes | _Default: ...
+    def pop(self, item: bytes | str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[MapDeleteOptions]) -> Any:
         """Delete an item and return its value. If it has none, return *default*, or without one raise `KeyError`.
 
         Of concurrent calls, only one gets the value of an atomic item, but several may get that of an ordinary one.
@@ -162,14 +168,14 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         return popped(self._pop(name, partial(self._value, name), options), item, default)
 
     def _pop(self, item: bytes, value_of: Callable[[_Found], Any], options: Mapping[str, Any]) -> list[Any]:
-        check_names("pop()", options, Timeout if self._atomic else DeleteOptions)
+        check_names("pop()", options, Fenced if self._atomic else DeleteOptions)
         key = self._items.wire_key(item)
         if self._atomic:
             return self._run(lambda call: pop_atomic(call, key, value_of, **options))
         options = {"overwrite": self._overwrite, **options}
         return self._run(lambda call: pop_ordinary(call, key, value_of, **options))
 
-    def renew(self, ttl: float | timedelta | None = None, **options: Unpack[ChangeOptions]) -> int:
+    def renew(self, ttl: float | timedelta | None = None, **options: Unpack[RenewOptions]) -> int:
         """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed.
 
         Each item is renewed as by `touch`, or by `expire` if it is atomic, so no write or delete is undone. The
@@ -177,9 +183,9 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         """
         return self._renew(ttl, options, self._renew_item)
 
-    def _renew(self, ttl: float | timedelta | None, options: ChangeOptions, renew_item: Callable[..., Any]) -> int:
+    def _renew(self, ttl: float | timedelta | None, options: RenewOptions, renew_item: Callable[..., Any]) -> int:
         """Renew the items in batches. Those that need a resolver or a second attempt go to *renew_item*."""
-        check_names("renew()", options, ChangeOptions)
+        check_names("renew()", options, RenewOptions)
         if (ttl := self._or_default(ttl)) is None:
             raise BadRequestError("renew() needs a TTL: pass ttl to it, or to sorted_map()")
         count, page = 0, partial(Call.renew_page, items=self._items, ttl=ttl, **options)
@@ -192,6 +198,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         return count
 
     def _renew_item(self, item: bytes, ttl: float | timedelta, **options: Any) -> object:
+        options.pop("fence", None)  # only ordinary items come here, and for those it is None
         return self._run(lambda call: call.touch(self._items.wire_key(item), ttl, **options))
 
 
@@ -244,8 +251,7 @@ class SortedMap(BaseMap[GetResult]):
     ) -> PutResult:
         """Replace the value of an item by what *function* makes of it, as `Client.update` does."""
         check_names("update()", options, UpdateOptions)
-        if not options.get("keep_ttl"):
-            options["ttl"] = self._or_default(options.get("ttl"))
+        options["ttl"] = self._or_default(options.get("ttl"))
         key = self._items.wire_key(item)
         return self._run(lambda call: call.update(key, function, **options))
 
@@ -291,7 +297,7 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
-        **options: Unpack[Timeout],
+        **options: Unpack[Fenced],
     ) -> int:
         """Add *by* to the number in an item and return the sum, as `Client.atomic.increment` does."""
         key = self._items.wire_key(item)
@@ -299,7 +305,7 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
             lambda call: atomic_calls.increment(call, key, by, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
         )
 
-    def expire(self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[Timeout]) -> bool:
+    def expire(self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[Fenced]) -> bool:
         """Let an item expire *ttl* seconds from now; None: never. Return whether it has a value."""
         key = self._items.wire_key(item)
         return bool(self._run(lambda call: atomic_calls.change(call, key, "expire", ttl=ttl, **options)))
@@ -311,7 +317,7 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
-        **options: Unpack[Timeout],
+        **options: Unpack[Fenced],
     ) -> bytes:
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)

@@ -43,7 +43,7 @@ class ChangeOptions(Quorums, Timeout, total=False):
 
 
 class DeleteOptions(ChangeOptions, total=False):
-    """Those of the deletion of items."""
+    """Those of the deletion of an ordinary item."""
 
     overwrite: bool
 
@@ -67,11 +67,28 @@ class PutOptions(Timeout, total=False):
     ttl: float | timedelta | None
 
 
-class Conditions(Timeout, total=False):
+class Fenced(Timeout, total=False):
+    """What every atomic write takes."""
+
+    fence: int | None
+
+
+class MapPutOptions(PutOptions, Fenced, total=False):
+    """Those of a bulk write of items of either kind."""
+
+
+class MapDeleteOptions(DeleteOptions, Fenced, total=False):
+    """Those of the deletion of items of either kind."""
+
+
+class RenewOptions(ChangeOptions, Fenced, total=False):
+    """Those of the renewal of items of either kind."""
+
+
+class Conditions(Fenced, total=False):
     """Those of `Client.atomic.delete`."""
 
     if_version: int | None
-    fence: int | None
 
 
 class AtomicPutOptions(Conditions, total=False):
@@ -104,7 +121,7 @@ class RangeOptions(Bounds, ReadOptions, total=False):
     limit: int | None
 
 
-class DeleteRangeOptions(Bounds, DeleteOptions, total=False):
+class DeleteRangeOptions(Bounds, MapDeleteOptions, total=False):
     """Those of the deletion of a range."""
 
 

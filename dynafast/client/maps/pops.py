@@ -61,14 +61,19 @@ def pop_ordinary(
 
 
 def pop_atomic(
-    call: Call, key: bytes, value_of: Callable[[Any], _T], *, timeout: float | timedelta | None = None
+    call: Call,
+    key: bytes,
+    value_of: Callable[[Any], _T],
+    *,
+    fence: int | None = None,
+    timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, list[_T]]:
     """Delete the very version that was read, so that only one caller gets each value."""
     found = yield from atomic_calls.read(call, key, timeout, for_update=True)
     while found.value is not None:
         value = yield from asked(value_of, found)
         try:
-            if (yield from atomic_calls.delete(call, key, if_version=found.version)):
+            if (yield from atomic_calls.delete(call, key, if_version=found.version, fence=fence)):
                 return [value]
         except RefusedError as error:
             if error.code != "conflict":

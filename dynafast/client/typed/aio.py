@@ -1,14 +1,15 @@
 """The methods of typed views. Each calls the client's method of the same name. `blocking` is generated from this."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, cast, overload
 
-from dynafast._ext.keys import items_prefix
+from dynafast._ext.client.arguments import ttl_ms
+from dynafast._ext.keys import item_key, items_prefix
 from dynafast.client.calls import Call
 from dynafast.client.calls.bulk import each_pair
+from dynafast.client.feed import Change
 from dynafast.client.maps.aio import async_length
 from dynafast.client.maps.operators import AsyncOperators
 from dynafast.client.maps.options import (
@@ -18,9 +19,13 @@ from dynafast.client.maps.options import (
     DeleteOptions,
     DeleteRangeOptions,
     FeedOptions,
+    Fenced,
+    MapDeleteOptions,
+    MapPutOptions,
     PutOptions,
     RangeOptions,
     ReadOptions,
+    RenewOptions,
     ScanOptions,
     Timeout,
     UpdateOptions,
@@ -29,8 +34,12 @@ from dynafast.client.maps.options import (
 from dynafast.client.maps.pops import NoDefault, popped
 from dynafast.client.paging import async_entries
 from dynafast.client.results import Page, PutResult, Resolver, marked_page
-from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedChange, TypedResult
+from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedChange, TypedChangePage, TypedResult
 from dynafast.errors import BadRequestError, DynafastError
+
+if TYPE_CHECKING:
+    from dynafast.client.counters.aio import AsyncCounter
+    from dynafast.client.locks.aio import AsyncLock
 
 _T = TypeVar("_T")
 _Default = TypeVar("_Default")
@@ -43,11 +52,20 @@ class _View(Generic[_T]):
     Args:
         untyped: returns what is wrapped, with a given resolver.
         coder: converts its keys and values.
+        ttl: the default for its writes. That of a map is in the map that it wraps.
     """
 
-    def __init__(self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T]) -> None:
+    def __init__(
+        self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T], ttl: float | timedelta | None = None
+    ) -> None:
         self._untyped, self._coder = untyped, coder
         self._raw = untyped(coder.read_resolver)
+        self._ttl = ttl
+        if ttl is not None:
+            ttl_ms(ttl)  # raises for a bad one
+
+    def _or_default(self, ttl: float | timedelta | None) -> float | timedelta | None:
+        return self._ttl if ttl is None else ttl
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._coder.prefix or self._raw!r}>"
@@ -59,15 +77,29 @@ class _Keys(_View[_T]):
     _client: Any
     _atomic = False
 
-    def _items_of(self, key: str, **defaults: object) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
+    def _items_of(
+        self, key: str, *, ttl: float | timedelta | None, **defaults: object
+    ) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
         """Return the arguments for a view of the items of *key*."""
-        stored = self._coder.stored(key)
-        return lambda resolver: self._untyped(resolver).sorted_map(stored, **defaults), self._coder.for_items(key)
+        untyped = partial(_map_of, self._untyped, self._coder.stored(key), {**defaults, "ttl": self._or_default(ttl)})
+        return untyped, self._coder.for_items(key)
+
+    def _is_counter(self, key: bytes, item: bytes | None) -> bool:
+        """Whether an item is part of a counter, and so has no value of the view's type."""
+        from dynafast.client.counters.layout import window_id  # here: few programs need counters
+
+        return item is not None and not self._atomic and window_id(item_key(key, item)) is not None
+
+    def _covers(self, change: Change) -> bool:
+        is_foreign = change.database or change.collection or self._is_counter(change.key, change.item)
+        return change.atomic == self._atomic and not is_foreign
 
     async def _scan_items(
         self, result: Callable[[Coder[_T], bytes, Any], _Found], prefix: str, options: Mapping[str, object]
     ) -> AsyncIterator[tuple[str, str, _Found]]:
         async for stored, name, found in self._raw.scan_items(self._coder.stored(prefix), **options):
+            if self._is_counter(stored, name):
+                continue
             key = self._coder.shown(stored)
             coder = self._coder.for_items(key)
             yield key, coder.shown(name), result(coder, name, found)
@@ -75,14 +107,22 @@ class _Keys(_View[_T]):
     async def changes(self, prefix: str = "", **options: Unpack[FeedOptions]) -> AsyncIterator[TypedChange[_T]]:
         """Yield the changes of the keys that begin with *prefix*, and of their items, as `Client.changes` does.
 
-        A view yields the ordinary ones, and its ``atomic`` the atomic ones.
+        A view yields the ordinary ones, and its ``atomic`` the atomic ones. Counters are left out.
         """
         async for change in self._client.changes(self._coder.stored(prefix), **options):
-            if change.atomic == self._atomic and not change.database and not change.collection:
+            if self._covers(change):
                 yield TypedChange(self._coder, change)
 
+    async def change_pages(
+        self, prefix: str = "", **options: Unpack[FeedOptions]
+    ) -> AsyncIterator[TypedChangePage[_T]]:
+        """Yield what `changes` yields page by page, as `Client.change_pages` does, empty pages included."""
+        async for page in self._client.change_pages(self._coder.stored(prefix), **options):
+            changes = [TypedChange(self._coder, change) for change in page.changes if self._covers(change)]
+            yield TypedChangePage(changes, page.cursor, page.caught_up)
+
     async def _clear(self, prefix: str, options: Mapping[str, Any]) -> int:
-        check_names("clear()", options, Timeout if self._atomic else ChangeOptions)
+        check_names("clear()", options, Fenced if self._atomic else ChangeOptions)
         if not (stored := self._coder.stored(prefix)):
             raise BadRequestError("clear() needs a prefix. To empty the cluster, use dynafast delete --prefix ''")
         count = 0
@@ -100,14 +140,19 @@ class _Bulk(_View[_T]):
     async def put_many(
         self, pairs: Mapping[str, _T] | Iterable[tuple[str, _T]], **options: Unpack[PutOptions]
     ) -> dict[str, DynafastError]:
-        """Write a mapping, or (key, value) pairs. Return the error of each key that failed."""
+        """Write a mapping, or (key, value) pairs. Raise `BulkError` if any fails, after trying all."""
         if self._overwrite:
             options.setdefault("overwrite", True)
-        return self._coder.failures(await self._raw.put_many(map(self._coder.encode_pair, each_pair(pairs)), **options))
+        options["ttl"] = self._or_default(options.get("ttl"))
+        with self._coder.showing_failures():
+            await self._raw.put_many(map(self._coder.encode_pair, each_pair(pairs)), **options)
+        return {}
 
     async def delete_many(self, keys: Iterable[str], **options: Unpack[ChangeOptions]) -> dict[str, DynafastError]:
-        """Delete many keys. Return the error of each key that failed."""
-        return self._coder.failures(await self._raw.delete_many(self._coder.all_stored(keys), **options))
+        """Delete many keys. Raise `BulkError` if any fails, after trying all."""
+        with self._coder.showing_failures():
+            await self._raw.delete_many(self._coder.all_stored(keys), **options)
+        return {}
 
 
 class _Ordinary(_Bulk[_T]):
@@ -124,6 +169,7 @@ class _Ordinary(_Bulk[_T]):
         """Write a value. Without *context* or *overwrite*, the key keeps its other values as siblings."""
         if self._overwrite and context is None:
             options.setdefault("overwrite", True)
+        options["ttl"] = self._or_default(options.get("ttl"))
         stored, data = self._coder.stored(key), self._coder.encode(value)
         return cast("PutResult", await self._raw.put(stored, data, context=context, **options))
 
@@ -137,6 +183,7 @@ class _Ordinary(_Bulk[_T]):
         self, key: str, function: Callable[[_T | None], _T], **options: Unpack[UpdateOptions]
     ) -> PutResult:
         """Replace a value by what *function* makes of it. The function gets None if the key has no value."""
+        options["ttl"] = self._or_default(options.get("ttl"))
         stored = self._coder.stored(key)
         raw = self._untyped(self._coder.update_resolver(stored))
         return cast("PutResult", await raw.update(stored, self._coder.update_function(stored, function), **options))
@@ -160,6 +207,7 @@ class _Atomic(_View[_T]):
 
     async def put(self, key: str, value: _T, **options: Unpack[AtomicPutOptions]) -> int:
         """Write a value, and return the new version of the key."""
+        options["ttl"] = self._or_default(options.get("ttl"))
         return int(await self._raw.put(self._coder.stored(key), self._coder.encode(value), **options))
 
     async def delete(self, key: str, **options: Unpack[Conditions]) -> bool:
@@ -173,12 +221,13 @@ class _Atomic(_View[_T]):
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
-        **options: Unpack[Timeout],
+        **options: Unpack[Fenced],
     ) -> int:
         """Add *by* to a number and return the sum. It is stored in decimal digits, as in JSON, whatever the codec."""
+        ttl = self._or_default(ttl)
         return int(await self._raw.increment(self._coder.stored(key), by, ttl=ttl, keep_ttl=keep_ttl, **options))
 
-    async def expire(self, key: str, ttl: float | timedelta | None, **options: Unpack[Timeout]) -> bool:
+    async def expire(self, key: str, ttl: float | timedelta | None, **options: Unpack[Fenced]) -> bool:
         """Let a value expire *ttl* from now; None: never. Return whether the key has a value."""
         return bool(await self._raw.expire(self._coder.stored(key), ttl, **options))
 
@@ -189,12 +238,12 @@ class _Atomic(_View[_T]):
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
-        **options: Unpack[Timeout],
+        **options: Unpack[Fenced],
     ) -> _T:
         """Replace a value by what *function* makes of it, and return the new value."""
         stored = self._coder.stored(key)
         change = self._coder.update_function(stored, function)
-        data = await self._raw.update(stored, change, ttl=ttl, keep_ttl=keep_ttl, **options)
+        data = await self._raw.update(stored, change, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
         return self._coder.decode(stored, data)
 
 
@@ -235,19 +284,29 @@ class _Map(_Bulk[_T], AsyncOperators[str, _T, _T], Generic[_T, _Found]):
         """Return how many items a `range` has. This reads all of them."""
         return int(await self._raw.count(**options))
 
+    async def put_many(
+        self, pairs: Mapping[str, _T] | Iterable[tuple[str, _T]], **options: Unpack[MapPutOptions]
+    ) -> dict[str, DynafastError]:
+        """Write a mapping, or (name, value) pairs. Raise `BulkError` if any fails, after trying all."""
+        return await super().put_many(pairs, **cast("PutOptions", options))
+
+    async def delete_many(self, keys: Iterable[str], **options: Unpack[MapDeleteOptions]) -> dict[str, DynafastError]:
+        """Delete many items. Raise `BulkError` if any fails, after trying all."""
+        return await super().delete_many(keys, **cast("ChangeOptions", options))
+
     async def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
         """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted."""
         return int(await self._raw.delete_range(**options))
 
-    async def clear(self, **options: Unpack[DeleteOptions]) -> int:
+    async def clear(self, **options: Unpack[MapDeleteOptions]) -> int:
         """Delete all items. Return how many were deleted."""
         return int(await self._raw.clear(**options))
 
     @overload
-    async def pop(self, key: str, **options: Unpack[DeleteOptions]) -> _T: ...
+    async def pop(self, key: str, **options: Unpack[MapDeleteOptions]) -> _T: ...
     @overload
-    async def pop(self, key: str, default: _Default, **options: Unpack[DeleteOptions]) -> _T | _Default: ...
-    async def pop(self, key: str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[DeleteOptions]) -> Any:
+    async def pop(self, key: str, default: _Default, **options: Unpack[MapDeleteOptions]) -> _T | _Default: ...
+    async def pop(self, key: str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[MapDeleteOptions]) -> Any:
         """Delete an item and return its value, as `BaseMap.pop` does. An item that does not decode stays."""
         name = self._coder.stored(key)
 
@@ -256,7 +315,7 @@ class _Map(_Bulk[_T], AsyncOperators[str, _T, _T], Generic[_T, _Found]):
 
         return popped(await self._raw._pop(name, value_of, options), key, default)
 
-    async def renew(self, ttl: float | timedelta | None = None, **options: Unpack[ChangeOptions]) -> int:
+    async def renew(self, ttl: float | timedelta | None = None, **options: Unpack[RenewOptions]) -> int:
         """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed."""
         return int(await self._raw._renew(ttl, options, self._renew_item))
 
@@ -275,10 +334,6 @@ class AsyncTypedMap(_Ordinary[_T], _Map[_T, TypedResult[_T]]):
         """Delete an item, as `SortedMap.delete` does. Return None if no value was found."""
         return await super().delete(key, context=context, **cast("ChangeOptions", options))
 
-    async def delete_many(self, keys: Iterable[str], **options: Unpack[DeleteOptions]) -> dict[str, DynafastError]:
-        """Delete many items. Return the error of each item that failed."""
-        return await super().delete_many(keys, **cast("ChangeOptions", options))
-
 
 class AsyncTypedAtomicMap(_Atomic[_T], _Map[_T, TypedAtomicValue[_T]]):
     """An `AtomicSortedMap` with text names and decoded values, from `TypedAtomic.sorted_map`."""
@@ -291,17 +346,17 @@ class AsyncTypedAtomic(_Atomic[_T], _Keys[_T]):
 
     _atomic = True
 
-    async def clear(self, prefix: str = "", **options: Unpack[Timeout]) -> int:
+    async def clear(self, prefix: str = "", **options: Unpack[Fenced]) -> int:
         """Delete atomic keys and items as `TypedView.clear` deletes ordinary ones, even locks that are held."""
         return await self._clear(prefix, options)
 
     async def get_many(
         self, keys: Iterable[str], **options: Unpack[Timeout]
-    ) -> AsyncIterator[tuple[str, TypedAtomicValue[_T] | DynafastError]]:
-        """Read many keys; yield each with its result, or with the error of its read."""
-        async for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
-            result = found if isinstance(found, DynafastError) else TypedAtomicValue(self._coder, key, found)
-            yield self._coder.shown(key), result
+    ) -> AsyncIterator[tuple[str, TypedAtomicValue[_T]]]:
+        """Read many keys, and yield each with its result. At the end, raise `BulkError` if any has failed."""
+        with self._coder.showing_failures():
+            async for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
+                yield self._coder.shown(key), TypedAtomicValue(self._coder, key, found)
 
     def items(self, prefix: str = "", **options: Unpack[Timeout]) -> AsyncIterator[tuple[str, TypedAtomicValue[_T]]]:
         """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it."""
@@ -322,9 +377,11 @@ class AsyncTypedAtomic(_Atomic[_T], _Keys[_T]):
         """Yield the atomic items of all keys that begin with *prefix*: key, name, and what a `get` would return."""
         return self._scan_items(TypedAtomicValue, prefix, options)
 
-    def lock(self, name: str, ttl: float | timedelta, **options: Unpack[Timeout]) -> AbstractAsyncContextManager[int]:
-        """Hold a lock in a ``with`` block, which gets a fencing token. The lock is a key: give it a name of its own."""
-        lock: AbstractAsyncContextManager[int] = self._raw.lock(self._coder.stored(name), ttl, **options)
+    def lock(
+        self, name: str, ttl: float | timedelta, *, timeout: float | timedelta | None = None, renew: bool = False
+    ) -> "AsyncLock":
+        """Return a `Lock`, as `Atomic.lock` does. The lock is a key of the view, so give it a name of its own."""
+        lock: AsyncLock = self._raw.lock(self._coder.stored(name), ttl, timeout=timeout, renew=renew)
         return lock
 
 
@@ -335,16 +392,15 @@ class AsyncTypedView(_Ordinary[_T], _Keys[_T]):
     not decode raises `DecodeError` when you ask for it.
 
     Attributes:
-        atomic: the atomic keys under the same prefix, with the same codec.
+        atomic: the atomic keys under the same prefix, with the same codec and the same default TTL.
     """
 
-    def __init__(self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T]) -> None:
-        super().__init__(untyped, coder)
-        self.atomic = AsyncTypedAtomic(lambda _: self._raw.atomic, coder)
+    def __init__(
+        self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T], ttl: float | timedelta | None = None
+    ) -> None:
+        super().__init__(untyped, coder, ttl)
+        self.atomic = AsyncTypedAtomic(partial(_atomic_of, self._raw), coder, ttl)
         self._client = self.atomic._client = self._raw
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self._untyped, self._coder)
 
     async def clear(self, prefix: str = "", **options: Unpack[ChangeOptions]) -> int:
         """Delete the view's ordinary keys that begin with *prefix*, and their items. Return how many were deleted.
@@ -359,10 +415,11 @@ class AsyncTypedView(_Ordinary[_T], _Keys[_T]):
 
     async def get_many(
         self, keys: Iterable[str], **options: Unpack[ReadOptions]
-    ) -> AsyncIterator[tuple[str, TypedResult[_T] | DynafastError]]:
-        """Read many keys; yield each with its result, or with the error of its read."""
-        async for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
-            yield (self._coder.shown(key), found) if isinstance(found, DynafastError) else self._entry(key, found)
+    ) -> AsyncIterator[tuple[str, TypedResult[_T]]]:
+        """Read many keys, and yield each with its result. At the end, raise `BulkError` if any has failed."""
+        with self._coder.showing_failures():
+            async for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
+                yield self._entry(key, found)
 
     def scan(self, prefix: str = "", **options: Unpack[ScanOptions]) -> AsyncIterator[str]:
         """Yield the view's keys that begin with *prefix*, unsorted."""
@@ -384,9 +441,14 @@ class AsyncTypedView(_Ordinary[_T], _Keys[_T]):
     ) -> AsyncTypedMap[_T]:
         """Return the ordinary items of *key* as a sorted map, with the defaults that `Client.sorted_map` takes.
 
-        If the view has *overwrite*, that is the default here too.
+        If the view has *ttl* or *overwrite*, that is the default here too.
         """
         return AsyncTypedMap(*self._items_of(key, ttl=ttl, overwrite=overwrite))
+
+    def counter(self, key: str, *, window: float | timedelta | None = None) -> "AsyncCounter":
+        """Return the counter of *key*, as `Client.counter` does. It has the view's quorums, but not its *ttl*."""
+        counter: AsyncCounter = self._raw.counter(self._coder.stored(key), window=window)
+        return counter
 
     def scan_items(
         self, prefix: str = "", **options: Unpack[ScanOptions]
@@ -405,3 +467,13 @@ class AsyncOverwritingView(AsyncTypedView[_T]):
     ) -> AsyncTypedMap[_T]:
         """See `TypedView.sorted_map`."""
         return super().sorted_map(key, ttl=ttl, overwrite=overwrite)
+
+
+def _atomic_of(client: Any, _resolver: Resolver | None) -> Any:
+    return client.atomic
+
+
+def _map_of(
+    untyped: Callable[[Resolver | None], Any], key: bytes, defaults: Mapping[str, object], resolver: Resolver | None
+) -> Any:
+    return untyped(resolver).sorted_map(key, **defaults)

@@ -1,14 +1,15 @@
 """How a typed view converts keys and values, and the results of its reads."""
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import cached_property, partial
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from dynafast.client.calls.bulk import each_key
 from dynafast.client.feed import Change
 from dynafast.client.results import AtomicValue, GetResult, Resolver, lww, short_value, short_values
 from dynafast.client.typed.formats import Format
-from dynafast.errors import ConflictError, DecodeError, DynafastError
+from dynafast.errors import BulkError, ConflictError, DecodeError
 
 _T = TypeVar("_T")
 
@@ -63,9 +64,17 @@ class Coder(Generic[_T]):
         """Return a stored key as the view shows it."""
         return key.removeprefix(self.prefix).decode(errors=_STRAY_BYTES)
 
-    def failures(self, failed: dict[bytes, DynafastError]) -> dict[str, DynafastError]:
-        """Return the result of a bulk write by the view's keys."""
-        return {self.shown(key): error for key, error in failed.items()}
+    @contextmanager
+    def showing_failures(self) -> Iterator[None]:
+        """Let a `BulkError` that ends the block name the view's keys."""
+        try:
+            yield
+        except BulkError as error:
+            # The iterable of the call may have raised the error, and be another view's.
+            error.failed = {
+                self.shown(key) if isinstance(key, bytes) else key: why for key, why in error.failed.items()
+            }
+            raise
 
     # ---- values
 
@@ -229,3 +238,11 @@ class TypedChange(Generic[_T]):
     def value(self) -> _T | None:
         """The value, or None if it is deleted. The resolver merges siblings."""
         return None if self.deleted else self._coder.resolve(self._name, self.raw.values)
+
+
+class TypedChangePage(NamedTuple, Generic[_T]):
+    """Some changes of a view, perhaps none. The attributes are those of a `ChangePage`."""
+
+    changes: list[TypedChange[_T]]
+    cursor: bytes
+    caught_up: bool

@@ -1,0 +1,5 @@
+"""Locks, from `Atomic.lock`. A lock is an atomic key whose value is the random id of its holder.
+
+aio, blocking   the public class, which waits between its calls, and renews in the background
+tenure          the calls that take, extend and release a lock, and what its holder knows of it
+"""
