@@ -10,7 +10,7 @@ from dynafast.errors import error_for as error_for
 HASH_NAME = "xxh3-64"
 PARTITIONS_MAX_COUNT = 65_536
 ATOMIC_PREFIX = b"\xffatomic\x00"  # nodes store the atomic key K as ATOMIC_PREFIX + K; no other key may begin with it
-RESERVED_PREFIX = b"\xffdynafast-reserved\x00"  # in data format 3, no key of a user begins with it, atomic or not
+RESERVED_PREFIX = b"\xffdynafast-reserved\x00"  # no key of a user begins with it, atomic or not
 DATABASE_PREFIX = RESERVED_PREFIX + b"d"  # then one byte: the atomic keys of the Redis database with that number
 ITEM_PREFIX = RESERVED_PREFIX + b"i"  # then a key and the name of one of its items: see `dynafast._ext.keys`
 COLLECTION_PREFIX = ATOMIC_PREFIX + RESERVED_PREFIX + b"c"  # in exports, in the place of ATOMIC_PREFIX for a collection
@@ -155,8 +155,8 @@ class Op(IntEnum):
     GC_PROMISE = 84, "keys round ballot states", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_ACCEPT = 85, "keys round records", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_VERIFY = 86, "keys digests view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
-    GC_FENCE = 87, "round view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
-    GC_FENCED = 88, "round view reports", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    # No node sends this. But unless all members list it, a node of 0.5.0 collects its garbage key by key.
+    GC_FENCE = 87
     GC_REAP = 89, "keys digests slot", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_BARRIER = 140, "round view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_PASSED = 141, "round view reports watermark_ms", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
@@ -180,7 +180,6 @@ class Op(IntEnum):
     GOODBYE = 110, "", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SUBSCRIPTIONS = 111, "kind prefix names", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SCRIPTS = 112, "action group items", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
-    SAME = 43, "partition root", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SAME_ROOTS = 150, "roots", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PIECES = 44, "partition leaf after last kept", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     RANGE = 45, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER

@@ -22,7 +22,6 @@ PURE = [
     "limits",
     "messages",
     "protocol",
-    "releases",
     "standby",
     "wording",
 ]
@@ -274,7 +273,7 @@ MODULES = {
 }
 # Each may import from those before it.
 CORE_ROOMS = [
-    *("cluster", "background", "formats", "membership", "health", "connections", "gc", "repair", "requests"),
+    *("cluster", "background", "membership", "health", "connections", "gc", "repair", "requests"),
     *("feed", "transfer", "copies", "admin", "redis"),
 ]
 

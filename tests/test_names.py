@@ -10,7 +10,7 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 477),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 466),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
     (r"folders?", "directory", 256),
@@ -24,13 +24,13 @@ RETIRED = [
     (r"rooms?", "layer, budget, free space", 139),
     (r"withdr[ae]wn?s?", "revoke", 51),
     (r"fencing numbers?", "fencing token", 1),
-    (r"stor(y|ies)", "scenario", 183),
+    (r"stor(y|ies)", "scenario", 179),
     (r"broken rules?", "injected bug", 6),
     (r"live page", "dashboard", 4),
     (r"c[ao]mes? to rest", "converge", 12),
     (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 64),
 ]
-FAULT_POINTS = 183  # a new injected bug should replace a small named rule, as those of rules.pyx do
+FAULT_POINTS = 174  # a new injected bug should replace a small named rule, as those of rules.pyx do
 
 
 @cache

@@ -78,14 +78,13 @@ cdef class Choice:
         return address
 
     cdef str decider(self, failure):
-        """Return the node to send an update to. Before data format 5, updates are exact only if all go to one node.
+        """Return the node to send an update to. Any other node would only relay it to the key's home.
 
         That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
         from its peers, or whose disk refuses the write, counts as down. A node that only this client finds slow keeps
         its place.
         """
         cdef Core core = self.core
-        if injected("update-at-full-disk"): return core.first(self.key)
         if isinstance(failure, RequestError) and failure.code == "store-error":
             return core.first(self.key, near=False, besides=self.tried)
         if is_unavailable(failure) and (self.rounds >= LOYAL_ROUNDS or (core.ring is not None and core.ring.dead)):

@@ -73,7 +73,7 @@ cdef class Degradation:
 
 
 cdef int allow_fallbacks(Request request) except -1:
-    """Send a RANGE as SLOPPY_RANGE from now on, to the nodes that know it."""
+    """Send a RANGE as SLOPPY_RANGE from now on."""
     request.preferred = Request(Op.SLOPPY_RANGE, request.fields, request.options, timed=True)
     return 0
 

@@ -59,7 +59,7 @@ cdef class Request:
         repeat: an earlier copy of this write had an unknown outcome, so the next ones are marked as repeats.
         first_sent: the hybrid time at which this write was first sent; 0 before that.
         rank: the stamp of this put, if that is not `first_sent`: it has a lead, or a node has named it; else 0.
-        preferred: a request with the same response, which is sent instead to a node whose HELLO lists its operation.
+        preferred: a request with the same response, which is sent in its place.
     """
 
     def __init__(self, int op, tuple fields=(), dict options=None, *, bint timed=False, type result=None, resolver=None):

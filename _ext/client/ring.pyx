@@ -7,7 +7,6 @@ from dynafast.protocol import HASH_NAME, NO_NODE, PARTITIONS_MAX_COUNT
 from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport uint8_t
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.keys cimport position_of
 
@@ -41,7 +40,6 @@ cdef class RingMap:
         self.addresses = tuple([str(node["address"]) for node in nodes])
         self.dead = frozenset([str(node["address"]) for node in nodes if node.get("alive") is False])
         self.slow = frozenset([str(node["address"]) for node in nodes if node.get("slow") or node.get("full")])
-        if injected("update-at-full-disk"): self.slow = frozenset()
         self.remote = frozenset([str(node["address"]) for node in result.get("remote_nodes", ())])
         self.named = {str(node.get("name")): str(node["address"]) for node in nodes}
         self.named.update({node["id"].hex(): str(node["address"]) for node in nodes if isinstance(node.get("id"), bytes)})

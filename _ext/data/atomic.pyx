@@ -36,7 +36,7 @@ from cpython.object cimport PyObject
 cdef enum:
     FORMAT = 1
     HAS_VALUE = 1                   # of the flags
-    COLLECTION = 2                  # likewise; only in a store of format 3
+    COLLECTION = 2                  # likewise
     HEAD_SIZE = 27                  # format, flags, number of changes, version, forgotten, fence
     PREFIX_SIZE = 8
     POSITION_SIZE = 8

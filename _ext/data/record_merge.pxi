@@ -103,7 +103,6 @@ cdef void _join_dots(Record result, Record a, Record b) noexcept:
             i += 1
         if side >= 0:
             j += 1
-    if injected("cycle-beside-a-sibling") and result.dot_count: a_kept = a.dot_count
     if a_kept < a.dot_count and b_kept < b.dot_count and _may_have_a_cycle(result, a, b):
         _break_cycle(result, a, b)          # concerns only versions from before format 5
     if result.dot_count > 1:

@@ -43,7 +43,7 @@ cdef Rank top_of(Record record) noexcept:
 
 
 cdef bint has_format_5(Record record) noexcept:
-    """Whether a record has a version that is `ranked_once`. Then every member can read format 5."""
+    """Whether a record has a version that is `ranked_once`."""
     cdef Py_ssize_t i
     for i in range(record.dot_count):
         if record.dots[i].ranked_once:

@@ -17,7 +17,6 @@ cdef class Proposer:
     cdef dict agreements            # object key -> `Agreement`, for atomic keys
     cdef dict logs                  # object key -> `OutcomeLog`, for the busy ones
     cdef int64_t pruned_ns          # when idle logs were last dropped
-    cdef int64_t two_phases_until_ns    # until when no change takes one trip, since this node's disk was slow
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1
     cdef bint is_changing(self, bytes object_key) except -1
     cdef bint leads(self, bytes object_key, Record own) except -1

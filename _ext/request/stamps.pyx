@@ -98,14 +98,14 @@ cdef class Stamps:
                 attempt.bound = refusal.bound
             attempt.has_reserved = refusal.reserved_until_ns != 0
         if refusal != NULL and refusal.stamp:       # the refusal of a retry has no new stamp
-            # Earlier clients send no `rank`. A retry with the old `time` comes from one that has missed the refusal.
+            # A client need not send `rank`. A retry with the old `time` comes from one that has missed the refusal.
             return stamp if attempt.is_retry and write.options.sent < refusal.time else max(stamp, refusal.stamp)
         if write.options.rank > write.options.sent + ms_to_time(LEAD_MAX_MS):
             return stamp                    # a node has chosen it since the write began
         if lag > ms_to_time(DRIFT_MS) or (not write.options.rank and _is_stale(stamp, self.clock.now())):
             reached("stamp-lags-system-clock" if lag else "stamp-is-stale")
             attempt.least_stamp = self.clock.now() + lag
-        # Earlier clients give a whole pipeline one timestamp. Its later writes must not overtake a refused one.
+        # A client may give a whole pipeline one timestamp. Its later writes must not overtake a refused one.
         refusal = _find(self, _tag_of_time(write)) if self.has_refused else NULL
         if refusal != NULL:
             attempt.least_stamp = max(attempt.least_stamp, refusal.stamp + 1)

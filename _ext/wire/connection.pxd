@@ -201,7 +201,7 @@ cdef class Handler(MemoryBudget):
     cdef int response(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1
     cdef int touched(self, Connection conn) except -1
     cdef int failed(self, str code) except -1       # counts an error that a client gets
-    cdef bint may_be_split(self) noexcept   # format 4 is enabled, and a member that is out of reach may take writes
+    cdef bint may_be_split(self) noexcept   # a member that is out of reach may take writes
     cdef uint64_t timestamp(self) noexcept
     # What the compiled part of the shell asks.
     cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1      # tells the time, before anything else

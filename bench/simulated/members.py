@@ -16,7 +16,6 @@ from dynafast._ext.sim.wires import End
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.placement import Member, place
 from dynafast.core.cluster.seats import Seat, pack
-from dynafast.core.formats.stages import NEWEST_STAGE, save_stage
 from dynafast.protocol import Op, Status
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.run import seldom_collected
@@ -46,7 +45,6 @@ def form(cluster: ScenarioCluster) -> None:
     for host, entry in zip(hosts, entries, strict=True):
         who = identity.Identity(node=entry.id, facts=facts)
         identity.save(host.disk, who, entries)
-        save_stage(host.disk, NEWEST_STAGE)
         sim.welcome(host)
         host.boot(who, entry)
     cluster.settle()

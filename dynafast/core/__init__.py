@@ -5,7 +5,6 @@ from the ones above it in this list:
 
 * `cluster`: what a node knows of members and seats.
 * `background`: runs the components, and throttles their work.
-* `formats`: the data formats, and the switch to the newest.
 * `membership`: gossip, joins and departures.
 * `health`: failure detection, warnings and clocks.
 * `connections`: links between nodes, and access control.

@@ -4,7 +4,6 @@ from dataclasses import asdict, dataclass, field
 from math import ceil
 
 from dynafast.core.feed.log import FeedLimits
-from dynafast.limits import NEWEST_FORMAT
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +75,6 @@ class Options:
     zones: int = 1  # over which the hosts are spread in turn; with one, each region is a zone
     distance_ms: int = 0  # about how long bytes take between two of three regions; 0: there is one region
     regions: int = 0  # with N, R and W of their own, which the machines join in turns; 0: the cluster has none
-    format: int = NEWEST_FORMAT  # with which the cluster is created; a seeded run then switches to the current one
     gc_wait_ms: int = 0  # how old a tombstone must be for GC; servers wait for `TIMEOUT_MAX_MS`
     workloads: tuple[str, ...] = ()  # that run beside the clients
     feed: FeedLimits | None = None  # None: the change feed is off

@@ -9,7 +9,6 @@ from pathlib import Path
 from rocksdict import Rdict
 
 from dynafast.errors import CorruptRecordError, StoreError, StoreFormatError
-from dynafast.limits import OLDEST_FORMAT
 from dynafast.storage.budget import Budget
 from dynafast.storage.failures import is_io_error, store_error
 from dynafast.storage.inodes import EXHAUSTED, count_inodes
@@ -106,7 +105,7 @@ def _check(path: Path, sizes: dict[str, int]) -> None:
         raise opening_error(path, error) from error
     if families != _FAMILIES and (has_data or not families < _FAMILIES):
         raise StoreFormatError(
-            f"{path} has the column families {', '.join(sorted(families))}, format version {OLDEST_FORMAT} has "
+            f"{path} has the column families {', '.join(sorted(families))}, but a store has "
             f"{', '.join(sorted(_FAMILIES))}: it belongs to another program or format, or its manifest is corrupt; "
             "choose another directory"
         )

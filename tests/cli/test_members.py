@@ -138,8 +138,6 @@ def test_plan_asks_what_a_change_would_move_and_shows_it(
 
 def test_a_plan_for_a_zone_names_why_it_is_refused(node: StatusNode, run: Command) -> None:
     assert "such as eu-west" in run("plan", "join", "--zone", "a b").err
-    node.rule = lambda item: Fail("bad-request") if item[0] == PLAN else None
-    assert "earlier release" in run("plan", "join", "--zone", "b").err
 
 
 @pytest.mark.parametrize("words", ["plan grow", "plan weight n1", "plan leave", "weight n1 0", "leave"])

@@ -9,8 +9,7 @@ from dynafast._ext.client import link as link_module
 from dynafast._ext.client.link import OUTSTANDING_MAX_BYTES, OUTSTANDING_MAX_COUNT, OVERDUE_S, Link, State, Ticket
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.codec import FrameReader
-from dynafast._ext.keys import item_key
-from dynafast.errors import BadRequestError, NotReachedError, PeerProtocolError, RefusedError, RequestError
+from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError, RequestError
 from dynafast.protocol import Op
 from tests.client.fake import CLUSTER, ERROR, OK, pack
 
@@ -222,34 +221,3 @@ def test_error_about_no_request_ends_the_connection_with_its_code() -> None:
     with pytest.raises(RequestError) as caught:
         link.receive(pack([ERROR, 0, "stopping", "the node stops", {}]), 0.0)
     assert caught.value.code == "stopping"
-
-
-@pytest.mark.parametrize(
-    ("told", "sent"),
-    [({}, Op.CHANGE), ({"ops": [7]}, Op.CHANGE), ({"ops": 62}, Op.CHANGE), ({"ops": [[], 62]}, Op.GET_FOR_UPDATE)],
-)
-def test_a_newer_operation_goes_only_to_a_node_that_lists_it(told: dict, sent: Op) -> None:
-    link = Link("n:1", cluster=None, now=0.0)
-    link.connected(0.0)
-    link.output(0.0, time=0)
-    request = Request(Op.CHANGE, (b"key", "get", None, None), {})
-    request.preferred = Request(Op.GET_FOR_UPDATE, (b"key",), {})
-    send(link, request)
-    link.receive(pack([0, 0, {"version": 1, "cluster": CLUSTER, **told}]), 0.0)
-    assert [frame[0] for frame in frames(link.output(0.0, time=0))] == [sent]
-
-
-@pytest.mark.parametrize("op", [Op.GET, Op.PUT, Op.CHANGE, Op.RANGE])
-def test_items_are_never_sent_to_a_node_that_would_take_them_for_plain_keys(op: Op) -> None:
-    link = Link("n:1", cluster=None, now=0.0)
-    link.connected(0.0)
-    link.output(0.0, time=0)
-    request = Request(op, (b"cart" if op == Op.RANGE else item_key(b"cart", b"milk"),))
-    early, plain = send(link, request), send(link, Request(Op.GET, (b"cart",)))
-    assert link.receive(HELLO_ANSWER, 0.0) == [early]
-    late = send(link, request)
-    link.output(0.0, time=0)
-    assert (early.handed, late.handed, plain.handed) == (False, False, True)
-    for ticket in (early, late):
-        assert isinstance(ticket.response, BadRequestError)
-        assert "dynafast upgrade" in str(ticket.response)

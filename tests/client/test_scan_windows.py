@@ -11,7 +11,7 @@ CLUSTER = bytes(8)
 
 def respond(scan, cursor, load):
     response = {"page": StatePage().data, "states": [], "cursor": cursor, "partitions": 8, "load": load}
-    scan.take(scan.open_windows()[0], [], response, 2)
+    scan.take(scan.open_windows()[0], response)
     return scan.finished()
 
 

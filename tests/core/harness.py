@@ -18,11 +18,11 @@ import cbor2
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import placement
+from dynafast.core.cluster.compatibility import own_release
 from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity, load_entries, save
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.connections.access import Credentials
-from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage, save_stage
 from dynafast.core.node import Node
 from dynafast.core.redis.service import ScriptRunner
 from dynafast.core.requests.home_handover import Tenure
@@ -69,7 +69,7 @@ class Pipe:
 
     def hello(self, **fields: object) -> list[Any]:
         if fields.get("role") == "peer":
-            fields.setdefault("formats", NEWEST_STAGE.stored)  # None: as a release that knows only format 2
+            fields = own_release() | fields
         self.send([Op.HELLO, 0, {"version": 1, "role": "client", **fields}])
         return self.answers()[0]
 
@@ -155,11 +155,9 @@ class Cluster:
     """Several members under one virtual clock.
 
     Attributes:
-        stage: the format in which new members start. Only `tests.core.formats` changes the default.
         skips_idle_time: False lets every member tick in every step of 5 ms, even while a test waits.
     """
 
-    stage = NEWEST_STAGE
     skips_idle_time = True
 
     def __init__(
@@ -174,12 +172,9 @@ class Cluster:
         group: bool = True,
         cache_bytes: int = DEFAULT_CACHE_BYTES,
         keys: Credentials | None = None,
-        stage: FormatStage | None = None,
         script_runner: ScriptRunner | None = None,
     ) -> None:
         self.script_runner = script_runner
-        if stage is not None:
-            self.stage = stage
         self.keys = keys
         self.cache_bytes = cache_bytes
         self.delays: dict[tuple[str, str], int] = {}  # (near, far) -> how long frames take, in ns
@@ -258,7 +253,6 @@ class Cluster:
 
     def _install(self, member: Member, own: Entry, others: list[Entry]) -> None:
         save(member.store, Identity(node=own.id, facts=self.facts), [*others, own])
-        save_stage(member.store, self.stage)
         self._boot(member, own)
         self.members.append(member)
 

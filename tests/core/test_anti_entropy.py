@@ -5,7 +5,6 @@ import random
 import pytest
 
 from dynafast import messages
-from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected
@@ -66,10 +65,7 @@ def test_nothing_is_sent_once_all_is_found_equal_and_nothing_changes() -> None:
     assert {op: counted[op] for op in REPAIR if counted[op]} == {}
 
 
-@pytest.mark.parametrize("knows", [True, False])
-def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(
-    knows: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(3)
     keys = [bytes(8) + b"%04d" % number for number in range(2500)]  # all at one position
     first, second, third = (member.node.cluster.replica for member in cluster.members)
@@ -86,11 +82,10 @@ def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(
         return response
 
     monkeypatch.setattr(messages.Keys, "decode_response", counted)
-    monkeypatch.setattr(ClusterState, "knows", lambda *_: knows)
     cluster.run_until(lambda: first.trees.root(0) == second.trees.root(0) == third.trees.root(0), limit_ms=30_000)
     assert alike(cluster)
     assert len(contents(cluster.members[0])[0]) == len(keys)
-    assert (sum(listed) < 1000) == knows
+    assert sum(listed) < 1000
 
 
 @pytest.mark.slow

@@ -5,8 +5,6 @@ import pytest
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of
 from dynafast._ext.states import StatePage
-from dynafast.core.copies.apply import Applier
-from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage
 from dynafast.protocol import APPENDS, Op
 from dynafast.sim.machines.disk import stored_as
 from tests.core.harness import Cluster
@@ -16,8 +14,8 @@ YEAR = from_ms(365 * 24 * 3_600_000)
 each_op = pytest.mark.parametrize("op", [Op.APPLY, Op.APPLY_PAGE], ids=lambda op: op.name)
 
 
-def started(stage=NEWEST_STAGE):
-    cluster = Cluster(3, stage=stage)
+def started():
+    cluster = Cluster(3)
     cluster.settle()
     return cluster
 
@@ -78,39 +76,6 @@ def test_appended_values_leave_the_ranks_of_earlier_ones_alone():
     record = apply(cluster, Op.APPLY, [b"two"], counter=3, flags=APPENDS)
     assert [marks[:2] for marks in record.marks] == [(rank + 1, rank), (rank + 2, rank)]
     assert [row[4] for row in record.shown_at(0)] == [b"one", b"two"]
-
-
-@each_op
-def test_a_state_in_format_4_keeps_the_floor_in_that_format(op):
-    cluster = started(FormatStage.ENABLED_4)
-    rank = now(cluster) + YEAR
-    plant(cluster, (rank, rank, 0))
-    record = apply(cluster, op, [b"one", b"two"])
-    assert record.marks == ((rank + 2, rank, 0),) * 2
-    assert [row[4] for row in record.shown_at(0)] == [b"one", b"two"]
-
-
-@each_op
-def test_a_state_in_format_2_has_no_marks(op):
-    cluster = started(FormatStage.OLD)
-    version = (7, 1, now(cluster) + YEAR, ID, b"old")
-    for replica in replicas(cluster):
-        replica.merge(stored_as(KEY), Record([version[:3]], [version]))
-    assert apply(cluster, op, [b"one"]).marks == ((0, 0, 0),)
-
-
-def test_the_context_from_a_seat_of_an_earlier_release_hides_no_rank(monkeypatch):
-    cluster, read = started(), Applier._read
-    rank = plant_future_overwrite(cluster)
-
-    def read_as_before(task, writer, key, *, whole):
-        if task.cluster is cluster.members[0].node.cluster:
-            return read(task, writer, key, whole=whole)
-        record = task.cluster.replica.read(key)
-        return [task._seats(key), [record.last, *map(list, record.context)]]
-
-    monkeypatch.setattr(Applier, "_read", read_as_before)
-    assert apply(cluster, Op.APPLY, [b"one"]).marks[0][:2] == (rank + 1, rank)
 
 
 def test_a_restore_by_an_earlier_release_is_stored_and_reported_once():

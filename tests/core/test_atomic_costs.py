@@ -269,13 +269,6 @@ def test_a_read_for_update_writes_nothing_if_the_change_can_take_one_trip() -> N
     assert written(cluster) == before
 
 
-def test_a_change_has_two_phases_beside_an_earlier_release() -> None:
-    cluster, (pipe, *_) = distant_cluster()
-    cluster.members[0].node.cluster.peers[cluster.members[1].node.cluster.own.id].knows_propose = False
-    reply, took_ms = timed(cluster, pipe, "INCR n")
-    assert (reply, took_ms >= 200) == (4, True)
-
-
 @pytest.mark.parametrize("stalls", ["a seat", "its own disk"])
 def test_a_change_does_not_wait_for_what_a_majority_can_do_without(stalls: str) -> None:
     cluster = Cluster(3)

@@ -8,7 +8,6 @@ from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 from tests.core.cold import finish, turn_cold
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster
 from tests.core.requests import values
 from tests.core.stories import damage, holders, keys_of, okey, pause, put, record

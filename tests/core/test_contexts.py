@@ -8,7 +8,6 @@ import xxhash
 from dynafast._ext.data.record import NEVER, open_context
 from dynafast.errors import BadContextError
 from dynafast.protocol import Op
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster
 from tests.core.requests import CODE, W1, W2, pipe, values
 from tests.core.stories import run_ms

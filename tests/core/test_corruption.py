@@ -12,7 +12,6 @@ from dynafast.core.transfer.scheduler import Scheduler
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, CorruptFile, Family, Until, partition_range
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.stories import damage, held, holders, keys_of, okey, put, record, run_ms
 

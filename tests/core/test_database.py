@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from dynafast._ext.data.values import CommandError, Value, run_one
 from dynafast.core.redis.patterns import glob
 from dynafast.core.redis.table import COMMANDS
-from dynafast.limits import OLDEST_FORMAT
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
 from tests.oracle.resp import Error
@@ -99,7 +98,7 @@ STRINGS: list[list[tuple[str, Any]]] = [
 def test_commands_on_a_string(story: list[tuple[str, Any]]) -> None:
     value = Value(None, 0, NOW)
     for typed, wanted in story:
-        reply = run_one(value, typed.encode().split(), data_format=OLDEST_FORMAT)
+        reply = run_one(value, typed.encode().split())
         if isinstance(reply, str) and reply.startswith("-"):
             assert wanted in reply, typed
         else:
@@ -108,7 +107,7 @@ def test_commands_on_a_string(story: list[tuple[str, Any]]) -> None:
 
 def test_a_value_that_is_over_is_none() -> None:
     value = Value(b"a", NOW + 1, NOW)
-    assert run_one(value, [b"PEXPIREAT", b"%d" % NOW], data_format=OLDEST_FORMAT) == 1
+    assert run_one(value, [b"PEXPIREAT", b"%d" % NOW]) == 1
     assert (value.data, value.end) == (None, 0)
 
 

@@ -8,7 +8,6 @@ from dynafast.core.gc import by_key
 from dynafast.errors import StoreError
 from dynafast.limits import TTL_MAX_MS
 from dynafast.protocol import Op
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe
 from tests.core.requests import CODE, CONTEXT, LIVE, PUT_CONTEXT, VERSIONS, W1, W2, outsiders, pipe, stored, values

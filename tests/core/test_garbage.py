@@ -173,10 +173,9 @@ def test_malformed_pages_are_refused_and_the_next_one_is_served():
         (Op.GC_ACCEPT, [KEY], 0, [None]),
         (Op.GC_ACCEPT, [KEY], 0, [b"no record"]),
         (Op.GC_ACCEPT, [stored_as(ATOMIC_PREFIX + b"k")], 0, [valued]),
-        (Op.GC_FENCE, 2**63, 0),
         (Op.GC_BARRIER, 2**63, 0),
         (Op.GC_PASSED, 1, 1, [], -1),
-        (Op.GC_FENCED, 1, 1, [[b"node", [0, [None], []]]]),
+        (Op.GC_PASSED, 1, 1, [[b"node", [0, [None], []]]], 0),
     ]:
         assert peer.ask(*request)[CODE] == "bad-request", request
     assert peer.ask(Op.GC_REAP, [KEY], bytes(8), 3)[0] == Op.OK

@@ -10,7 +10,6 @@ from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.errors import StoreBusyError
 from dynafast.protocol import Status
 from dynafast.sim.registry import injected
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.stories import (
     alike,

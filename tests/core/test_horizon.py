@@ -46,11 +46,6 @@ def _has_other_entries(cluster):
     known.merge([replace(cluster.members[1].node.cluster.own, id=b"stranger", name="stranger", status=Status.REMOVED)])
 
 
-def _runs_an_earlier_release(cluster):
-    state = cluster.members[0].node.cluster
-    state.peer_ops[cluster.members[1].node.cluster.own.id] = frozenset(Op) - {Op.PROMISE}
-
-
 def _leaves(cluster):
     cluster.members[1].node.cluster.change_own(Batch(), status=Status.LEAVING)
 
@@ -63,7 +58,7 @@ def _is_down(cluster):
     cluster.kill(cluster.members[1])
 
 
-@pytest.mark.parametrize("cause", [_has_other_entries, _runs_an_earlier_release, _leaves, _has_another_era, _is_down])
+@pytest.mark.parametrize("cause", [_has_other_entries, _leaves, _has_another_era, _is_down])
 def test_there_is_no_horizon_if_a_member(cluster, cause):
     pipe = cluster.client(0)
     cause(cluster)

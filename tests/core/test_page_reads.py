@@ -13,8 +13,6 @@ from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.feed import reads
 from dynafast.core.feed.reads import FeedReads
 from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts
-from dynafast.sim.scenarios.feed import FeedCluster
-from dynafast.sim.workloads.programs import Program
 from tests.core.listing import filled, pages_of, rows_of
 
 
@@ -29,29 +27,16 @@ def test_the_pages_are_one_sorted_run_and_each_cursor_resumes_it(nodes):
         assert rows_of(pages_of(client, "packed_page", pages[index].cursor)) == rows_of(pages[index + 1 :])
 
 
-@pytest.mark.parametrize("knows_page", [True, False])
-def test_packed_pages_have_the_states_of_the_feed(knows_page):
-    stage, client, _ = filled(3, 10)
+def test_packed_pages_have_the_states_of_the_feed():
+    _, client, _ = filled(3, 10)
     for value in (b"one", b"two", b"three"):
         client.call(lambda call, value=value: call.put(b"siblings", value, ttl=3600))
     client.call(lambda call: call.put(item_key(b"cart", b"item"), b"value"))
     client.call(lambda call: call.delete_many([b"key-1"], {}))
     client.call(lambda call: call.change(b"lock", "set", b"holder", {"fence": 7}, timeout=None))
-    for host in () if knows_page else stage.hosts:
-        del host.node.runner._handlers[Op.PAGE]
     changes = [change for page in pages_of(client, "page") for change in page.changes]
     assert len(changes) == 12
     assert rows_of(pages_of(client, "packed_page")) == StatePage.of(changes).rows()
-
-
-def test_without_page_no_key_is_lost_although_a_listing_takes_several_reads():
-    stage = FeedCluster(partitions=4)
-    stage.begin()
-    client, keys = Program(stage.sim, "client"), [b"key-%d" % number for number in range(1200)]
-    client.call(lambda call: call.apply_pages([StatePage.of_rows((key, 0, 0, 0, [(1, b"", 0)]) for key in keys)]))
-    for host in stage.hosts:
-        del host.node.runner._handlers[Op.PAGE]
-    assert [row[0] for row in rows_of(pages_of(client, "packed_page"))] == sorted(keys, key=stage.stored)
 
 
 def test_of_an_expired_lock_a_packed_page_has_only_the_fence():

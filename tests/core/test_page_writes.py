@@ -61,7 +61,7 @@ def test_a_page_has_the_effect_of_apply_in_an_empty_cluster_and_over_other_state
     for has_pages in (True, False):
         stage, client = started(nodes)
         for host in () if has_pages else stage.hosts:
-            del host.node.runner._handlers[Op.APPLY_PAGE]
+            host.leave_pages()
         for rows in (ROWS, newer, ROWS):
             assert len(left_to_apply(client, applying(rows))) == (0 if has_pages else len(ROWS))
             stage.wait(0.01)

@@ -5,16 +5,13 @@ from itertools import product
 from typing import Any
 
 import pytest
-from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.keys import item_key, position_of
 from dynafast.access import Level
-from dynafast.core.formats.stages import FormatStage
-from dynafast.core.formats.switch import FormatSwitch
-from dynafast.limits import ITEM_KEY_MAX, ITEMS_FORMAT, RANGE_MAX
+from dynafast.limits import ITEM_KEY_MAX, RANGE_MAX
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op, is_uint
 from dynafast.storage.interface import Family, object_key
 from tests.core.access import Issued, code, encrypted, made
@@ -284,35 +281,6 @@ def test_a_token_covers_the_key_or_under_the_empty_key_the_name() -> None:
     assert names(some, b"") == names(some, b"", prefix=b"a", reverse=True) == [b"a\0b"]
     assert code(some.ask(Op.RANGE, b"", {"prefix": b"b"})) == "forbidden"
     assert code(some.ask(Op.CHANGE, ATOMIC_PREFIX + item_key(b"a\0", b""), "get", None, None, {})) == "forbidden"
-
-
-def test_items_come_with_the_switch_and_a_key_that_looks_like_one_stays_readable_until_then() -> None:
-    cluster = Cluster(3, stage=FormatStage.OLD)
-    pipe, key = cluster.client(0), item_key(b"k", b"name")
-    for answer in (write(pipe, b"k", b"a"), write(pipe, b"k", b"a", atomic=True), pipe.ask(Op.RANGE, b"k", None)):
-        assert "dynafast upgrade" in answer[3]
-    assert not any(member.store.usage()[0] for member in cluster.members)
-    pipe.ask(Op.PUT, b"plain", b"old", None, next(IDS), {"w": 3})
-    for member in cluster.members:  # as an earlier release has stored it
-        replica = member.node.cluster.replica
-        record = replica.read(object_key(position_of(b"plain"), b"plain"))
-        assert record is not None
-        replica.merge(object_key(xxh3_64_intdigest(key), key), record)
-    _, _, [version], context, *_ = pipe.ask(Op.GET, key, None)
-    assert version[4] == b"old"
-    assert code(pipe.ask(Op.PUT, key, None, context, next(IDS), None)) == "done"
-    for step in ("reserve", "switch"):
-        assert code(pipe.ask(Op.UPGRADE, step, True)) == "done"
-    write(pipe, b"k", b"a")
-    assert names(cluster.client(2), b"k") == [b"a"]
-
-
-def test_a_node_that_has_missed_the_rounds_of_the_switch_follows_its_peers() -> None:
-    cluster = Cluster(3, stage=FormatStage.OLD)
-    first = cluster.members[0]
-    first.node.runner.component(FormatSwitch)._advance(FormatStage.ENABLED)
-    cluster.pump(first)
-    assert all(member.node.coordinator.enabled_format == ITEMS_FORMAT for member in cluster.members)
 
 
 def test_an_atomic_tombstone_from_a_clock_that_is_ahead_does_not_fill_a_page() -> None:

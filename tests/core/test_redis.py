@@ -7,7 +7,6 @@ import pytest
 from dynafast.core.redis.execution import ALTERNATIVE
 from dynafast.core.redis.table import COMMANDS, LWW, rows
 from dynafast.protocol import Op
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster, Member, Pipe
 from tests.core.redis import RedisPipe
 from tests.core.stories import holders, keys_at_home, run_ms

@@ -2,7 +2,6 @@
 
 import pytest
 
-from dynafast.core.formats.stages import FormatStage, load_stage
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, database_prefix
 from tests.core.harness import Cluster, Pipe
@@ -157,63 +156,7 @@ def test_a_command_beyond_a_limit_discards_its_transaction(words: tuple[bytes, .
     assert (ask(pipe, "EXEC")[:9], ask(pipe, "GET a")) == ("EXECABORT", None)
 
 
-# ---- the format switch
-
-
-def stages(cluster: Cluster) -> set[FormatStage]:
-    return {load_stage(member.store) for member in cluster.members}
-
-
-def test_new_types_and_databases_wait_for_the_switch_which_survives_power_cuts() -> None:
-    cluster = Cluster(3, stage=FormatStage.OLD, script_runner=InlineScripts())
-    pipe, native = connect(cluster), cluster.client(1)
-    assert ask(pipe, "INCR n") == 1
-    for words in ([b"SELECT", b"1"], [b"SADD", b"s", b"a"], [b"EVAL", b"redis.call('sadd', KEYS[1], 1)", b"1", b"s"]):
-        assert "dynafast upgrade" in pipe.ask(*words)
-    assert "dynafast upgrade" in native.ask(Op.CHANGE, b"s", "run", [[b"SADD", b"a"]], WRITE_ID, {})[2][0][0]
-    assert native.ask(Op.UPGRADE, "switch", True)[0] == Op.ERROR, "nobody has looked for reserved keys"
-    assert native.ask(Op.UPGRADE, "reserve", True)[2] == {"stage": "reserved"}
-    assert "reserved" in native.ask(Op.CHANGE, database_prefix(1) + b"k", "set", b"v", WRITE_ID, {})[3]
-    assert stages(cluster) == {FormatStage.OLD}
-    assert native.ask(Op.UPGRADE, "switch", True)[2] == {"stage": "enabled_5"}
-    for member in cluster.members:
-        cluster.crash(member)
-        cluster.restart(member)
-    cluster.settle()
-    pipe = connect(cluster, 2)
-    assert (ask(pipe, "SELECT 1"), ask(pipe, "SADD s a")) == ("OK", 1)
-
-
-def test_the_switch_needs_every_member_from_the_reservation_on() -> None:
-    cluster = Cluster(3, stage=FormatStage.OLD)
-    native, last = cluster.client(0), cluster.members[2]
-    assert native.ask(Op.UPGRADE, "reserve", True)[0] == Op.OK
-    cluster.kill(last)
-    assert "n2 cannot take part" in native.ask(Op.UPGRADE, "switch", True)[3]
-    cluster.restart(last)
-    cluster.settle()
-    assert "restarted" in native.ask(Op.UPGRADE, "switch", True)[3]
-    assert stages(cluster) == {FormatStage.OLD}
-    assert native.ask(Op.UPGRADE, "release", True)[2] == {"stage": "old"}
-    assert native.ask(Op.PUT, RESERVED_PREFIX, b"v", None, WRITE_ID, None)[0] == Op.WRITTEN
-
-
-@pytest.mark.parametrize(
-    ("stage", "known"),
-    [
-        (FormatStage.ENABLED, {"formats": None}),
-        (FormatStage.ENABLED_4, {"formats": 3}),
-        (FormatStage.ENABLED_5, {"formats": 4}),
-    ],
-)
-def test_after_the_switch_old_peers_are_refused_and_late_ones_follow(stage: FormatStage, known: dict[str, int]) -> None:
-    cluster = Cluster(2, stage=stage)
-    refusal = Pipe(cluster.members[0]).hello(role="peer", node=b"12345678", name="old", generation=1, **known)
-    assert refusal[2] == "version-mismatch"
-    cluster.stage = FormatStage.OLD
-    cluster.add("late")
-    cluster.settle()
-    assert stages(cluster) == {stage}
+# ---- seats that move
 
 
 @pytest.mark.parametrize("line", ["INCR KEY", "DEL KEY other", "HSET KEY a 1"])

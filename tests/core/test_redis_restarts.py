@@ -47,12 +47,6 @@ def start(cluster, number):
     cluster.settle()
 
 
-def pretend_earlier_release(cluster, number):
-    id = cluster.members[number].node.cluster.own.id
-    for member in cluster.members:
-        member.node.cluster.peer_ops[id] = frozenset(Op) - {Op.GOODBYE, Op.SUBSCRIPTIONS, Op.SCRIPTS}
-
-
 # ---- pipelines
 
 
@@ -155,8 +149,6 @@ def test_pubsub_refuses_what_it_cannot_report_whole(cluster, monkeypatch):
     cluster.hold(*cluster.members[:2])
     connect(cluster, 0).send(b"PUBSUB", b"NUMPAT")
     assert ask(pipe, "PUBSUB NUMPAT").startswith("OVERLOADED")
-    pretend_earlier_release(cluster, 1)
-    assert "n1 runs a release without PUBSUB" in ask(pipe, "PUBSUB NUMSUB news")
 
 
 # ---- scripts
@@ -196,13 +188,6 @@ def test_no_command_waits_for_a_suspected_peer_which_still_gets_the_changes(clus
     cluster.release(near, frozen)
     cache = frozen.node.runner.component(script_cache.ScriptCache)
     assert [cache.source(digest) for digest in (old, loaded, surplus)] == [None, INCREMENT, None]
-
-
-def test_an_earlier_release_is_sent_no_script(cluster):
-    pretend_earlier_release(cluster, 1)
-    connect(cluster, 0).ask(b"SCRIPT", b"LOAD", INCREMENT)
-    caches = [member.node.runner.component(script_cache.ScriptCache) for member in cluster.members]
-    assert [cache.source(DIGEST.encode()) for cache in caches] == [INCREMENT, None, INCREMENT]
 
 
 def test_a_shared_script_runs_with_the_rights_of_its_caller(cluster):

@@ -10,11 +10,9 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import distinct_seats
 from dynafast.client.calls.keys import CAN_TOUCH
-from dynafast.core.formats.stages import FormatStage
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, object_key
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster, Member, Pipe, framed
 from tests.core.requests import (
     CODE,
@@ -328,7 +326,7 @@ def test_a_get_goes_on_to_the_next_replica_and_a_put_only_if_its_client_cannot_r
     cluster.run_until(lambda: not outside.node.busy)
     answers = {answer[1]: answer for answer in client.answers()}
     assert answers[8][0] == Op.FOUND
-    if stamped or cluster.stage < FormatStage.ENABLED_5:
+    if stamped:
         assert answers[9][CODE] == "uncertain"
     else:
         assert answers[9][0] == Op.WRITTEN
@@ -522,22 +520,9 @@ def test_overwrite_needs_no_context_and_leaves_one_version() -> None:
     assert values(client.ask(Op.GET, b"k", {})) == [b"c"]
 
 
-def test_in_format_2_an_overwrite_is_not_beaten_by_a_newer_version_that_its_coordinator_had_not_seen() -> None:
-    """Another replica has a version with a later time: the overwrite covers it and writes again."""
-    cluster = Cluster(3, stage=FormatStage.OLD)
-    first, second, third = holders(cluster, b"k")
-    record = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
-    for member in (second, third):
-        member.node.cluster.replica.merge(object_key(xxh3_64_intdigest(b"k"), b"k"), record)
-    answer = pipe(first).ask(Op.PUT, b"k", b"mine", None, W2, {"overwrite": True})
-    assert answer[0] == Op.WRITTEN
-    assert answer[2][2] > 1_700_000_020_000 << 16
-    assert values(pipe(first).ask(Op.GET, b"k", {"r": 3})) == [b"mine"]
-
-
 def test_an_overwrite_is_uncertain_if_replicas_have_a_later_write_that_bypassed_its_home():
     """It is stored by then, and a write that may have been visible never gets another rank."""
-    cluster = Cluster(3, stage=FormatStage.ENABLED_5)
+    cluster = Cluster(3)
     home, *others = holders(cluster, b"k")
     record = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
     for member in others:

@@ -5,10 +5,8 @@ from typing import Any
 import pytest
 
 from dynafast._ext.data.record import Record, name_of
-from dynafast.core.formats.stages import FormatStage
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.requests import CODE, CONTEXT, PUT_CONTEXT, PUT_RECEIPT, W1, W2, pipe, stored, values
 from tests.core.stories import holders, okey
@@ -79,10 +77,8 @@ def test_the_first_copy_that_comes_after_its_repeat_was_replaced_does_nothing() 
     assert pipe(second).ask(Op.PUT, b"k", b"old", None, W1, repeated(options))[DOT][:2] == [name_of(W1), 1]
     pipe(second).ask(Op.PUT, b"k", b"new", None, W2, sent(second, w=3, overwrite=True))
     response = pipe(first).ask(Op.PUT, b"k", b"old", None, W1, {**options, "overwrite": True})
-    if cluster.stage >= FormatStage.ENABLED_5:  # its stamp is below that of the overwrite, and its sender waits no more
-        assert response[CODE] == "late"
-    else:
-        assert response[0] == Op.WRITTEN
+    # Its stamp is below that of the overwrite, and its sender waits no more.
+    assert response[CODE] == "late"
     assert found(third) == [b"new"]
 
 

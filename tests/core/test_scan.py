@@ -13,7 +13,6 @@ from dynafast._ext.keys import items_prefix
 from dynafast.core.background.conversation import Ask
 from dynafast.core.requests.comparison import RootComparison
 from dynafast.protocol import ATOMIC_PREFIX, Op
-from dynafast.releases import ops_of
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Family, object_key
 from tests.core.harness import Cluster, Member
@@ -113,19 +112,16 @@ def test_replicas_that_have_the_same_read_nothing_for_a_scan(monkeypatch: pytest
     assert asked
 
 
-@pytest.mark.parametrize("is_upgraded", [True, False])
-def test_a_page_compares_its_roots_in_one_message_if_the_replica_knows_how(*, is_upgraded: bool) -> None:
+def test_a_page_compares_its_roots_in_one_message() -> None:
     cluster = Cluster(2, replicas=2, partitions=128)
-    first, second = (member.node for member in cluster.members)
+    second = cluster.members[1].node
     keys = [b"key-%d" % number for number in range(100)]
     for key in keys:
         put(cluster.client(0), key, b"value", w=2)
-    if not is_upgraded:
-        first.cluster.peer_ops[second.cluster.own.id] = ops_of("0.4.0")
     with patch.object(second, "handle_request", wraps=second.handle_request) as handled:
         assert sorted(scanned(cluster.client(0))) == sorted(keys)
     ops = Counter(call.args[1] for call in handled.call_args_list)
-    assert [ops[Op.SAME_ROOTS], ops[Op.SAME], ops[Op.LIST]] == ([2, 0, 0] if is_upgraded else [0, 128, 0])
+    assert [ops[Op.SAME_ROOTS], ops[Op.LIST]] == [2, 0]
 
 
 @pytest.mark.parametrize("partition", range(4))

@@ -3,7 +3,6 @@
 import pytest
 
 from dynafast.client.calls.keys import CAN_TOUCH
-from dynafast.core.formats.stages import FormatStage
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe, ask
@@ -34,9 +33,8 @@ def run_only(cluster, half):
         ("SET KEY one", "PERSIST KEY", [b"one"]),
     ],
 )
-@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
-def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, expected, stage):
-    cluster = Cluster(4, stage=stage)
+def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, expected):
+    cluster = Cluster(4)
     for key in KEYS:
         assert ask(RedisPipe(cluster.members[0]), f"SET {key} old EX 1800") == "OK"
     for half, line in ((cluster.members[:2], first), (cluster.members[2:], second)):
@@ -47,18 +45,16 @@ def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, exp
         assert [row[4] for row in cluster.client(1).ask(Op.GET, key.encode(), {"r": 3})[2]] == expected
 
 
-@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
-def test_a_delete_that_finds_nothing_writes_only_while_a_member_is_unreachable(stage):
-    cluster = Cluster(3, stage=stage)
+def test_a_delete_that_finds_nothing_writes_only_while_a_member_is_unreachable():
+    cluster = Cluster(3)
     assert ask(RedisPipe(cluster.members[0]), "DEL missing") == 0
     assert cluster.client(0).ask(Op.GET, b"missing", None)[3] is None
     assert ask(run_only(cluster, cluster.members[:2]), "DEL missing") == 0
     assert cluster.client(0).ask(Op.GET, b"missing", None)[3] is not None
 
 
-@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
-def test_a_coordinator_that_lacks_the_value_reads_it_before_a_touch(stage):
-    cluster = Cluster(3, stage=stage)
+def test_a_coordinator_that_lacks_the_value_reads_it_before_a_touch():
+    cluster = Cluster(3)
     one, two, three = holders(cluster, b"k")
     pipe(one).ask(Op.PUT, b"k", b"same", None, b"1" * 16, {"w": 3})
     cluster.hold(one, three)
@@ -69,9 +65,8 @@ def test_a_coordinator_that_lacks_the_value_reads_it_before_a_touch(stage):
     assert expiry > dot[2]
 
 
-@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
-def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done(stage):
-    client = Cluster(3, stage=stage).client(0)
+def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done():
+    client = Cluster(3).client(0)
     _, _, dot, _, context, *_ = client.ask(Op.PUT, b"k", b"old", None, b"1" * 16, None)
     client.ask(Op.PUT, b"k", b"new", context, b"2" * 16, None)
     assert client.ask(Op.PUT, b"k", b"old", context, b"3" * 16, TOUCH)[2] == "conflict"
@@ -80,17 +75,16 @@ def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done(stage):
     assert [row[4:] for row in client.ask(Op.GET, b"k", None)[2]] == [[b"new"]]
 
 
-def cluster_with_siblings(stage):
+def cluster_with_siblings():
     """Return a cluster whose replicas all have two values of a key, and the context of both."""
-    cluster = Cluster(3, stage=stage)
+    cluster = Cluster(3)
     for value in (b"a", b"b"):
         cluster.client(0).ask(Op.PUT, b"k", value, None, value * 16, {"w": 3})
     return cluster, cluster.client(0).ask(Op.GET, b"k", None)[3]
 
 
-@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
-def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_delete(stage):
-    cluster, context = cluster_with_siblings(stage)
+def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_delete():
+    cluster, context = cluster_with_siblings()
     run_only(cluster, cluster.members[:1])
     context = cluster.client(0).ask(Op.PUT, b"k", b"merged", context, b"1" * 16, {"w": 1})[4]
     assert cluster.client(0).ask(Op.PUT, b"k", None, context, b"2" * 16, {"w": 1, "dw": 1})[0] == Op.WRITTEN
@@ -101,13 +95,10 @@ def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_de
     assert response[2] == "conflict"
 
 
-@pytest.mark.parametrize(
-    ("stage", "expected"), [(FormatStage.ENABLED_4, [b"b"]), (FormatStage.ENABLED_5, [b"a", b"b"])]
-)
-def test_a_touch_replaces_siblings_only_while_earlier_releases_may_be_members(stage, expected):
-    cluster, context = cluster_with_siblings(stage)
+def test_a_touch_keeps_siblings():
+    cluster, context = cluster_with_siblings()
     assert cluster.client(1).ask(Op.PUT, b"k", b"b", context, b"1" * 16, TOUCH)[0] == Op.WRITTEN
-    assert sorted(row[4] for row in cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]) == expected
+    assert sorted(row[4] for row in cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]) == [b"a", b"b"]
 
 
 @pytest.mark.parametrize("options", [{}, {"newest": True}, {"newest": True, "r": 1}])
@@ -126,11 +117,10 @@ def test_a_get_allows_a_touch_only_if_its_value_has_no_live_sibling(options):
     assert allows_touch()
 
 
-@pytest.mark.parametrize("stage", [FormatStage.ENABLED_4, FormatStage.ENABLED_5])
 @pytest.mark.parametrize("node", range(4))  # one of them relays
 @pytest.mark.parametrize("values", [[b"b"], [b"a", b"b"]])
-def test_expire_makes_a_new_version_only_of_siblings(stage, node, values):
-    cluster = Cluster(4, stage=stage)
+def test_expire_makes_a_new_version_only_of_siblings(node, values):
+    cluster = Cluster(4)
     client = cluster.client(0)
     for value in values:
         client.ask(Op.PUT, b"k", value, None, value * 16, {"w": 3})
@@ -139,12 +129,3 @@ def test_expire_makes_a_new_version_only_of_siblings(stage, node, values):
     assert value == b"b"
     assert expiry
     assert (write_id == b"b" * 16) == (len(values) == 1)
-
-
-def test_records_keep_format_3_until_the_upgrade():
-    cluster = Cluster(3, stage=FormatStage.ENABLED)
-    pipe, client = RedisPipe(cluster.members[0]), cluster.client(0)
-    for context_format in (4, 6):
-        assert (ask(pipe, "SET k v"), ask(pipe, "EXPIRE k 60")) == ("OK", 1)
-        assert client.ask(Op.GET, b"k", None)[3][0] == context_format
-        assert client.ask(Op.UPGRADE, "switch", True)[2] == {"stage": "enabled_5"}

@@ -10,7 +10,6 @@ import pytest
 
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.requests import CODE, DETAILS, pipe
 

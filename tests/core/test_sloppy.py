@@ -7,11 +7,9 @@ import pytest
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
-from dynafast.core.formats.stages import FormatStage
 from dynafast.errors import HintsFullError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, object_key
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.requests import (
     CODE,
@@ -195,16 +193,6 @@ def test_a_put_overtaken_while_it_is_sent_again_tells_no_context_of_what_it_did_
     answer = client.answers()[0]
     assert answer[0] == Op.WRITTEN
     assert answer[PUT_CONTEXT] is None
-
-
-def test_in_format_2_an_overwrite_that_goes_round_again_counts_no_vote_twice() -> None:
-    cluster = Cluster(3, stage=FormatStage.OLD)
-    first, second, third = holders(cluster, b"k")
-    late = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
-    for member in (second, third):
-        member.node.cluster.replica.merge(KEY, late)
-    receipt = pipe(first).ask(Op.PUT, b"k", b"mine", None, W2, {"overwrite": True, "dw": 3, "w": 3})[PUT_RECEIPT]
-    assert receipt[1] == receipt[4] == 3
 
 
 def test_hints_are_counted_the_same_after_a_restart() -> None:

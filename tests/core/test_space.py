@@ -70,10 +70,8 @@ def test_a_plan_adds_up_the_workers_of_one_disk():
     assert [disk["nodes"] for disk in disks] == [["n0", "worker"], ["n1"], ["n2"], []]
 
 
-def test_a_cancellation_is_refused_for_a_node_that_has_left_or_runs_an_earlier_release():
+def test_a_cancellation_is_refused_for_a_node_that_has_left():
     cluster = Cluster(4)
-    cluster.members[0].node.cluster.peer_ops[cluster.members[3].node.cluster.own.id] -= {Op.STAY}
-    assert ask(cluster, 0, Op.STAY, "n3")[2] == "version-mismatch"
     ask(cluster, 0, Op.LEAVE, "n3")
     cluster.run_until(lambda: cluster.members[3].node.ended, limit_ms=60_000)
     assert "let it join" in ask(cluster, 1, Op.STAY, "n3")[3]

@@ -7,7 +7,7 @@ from dynafast.limits import APPLY_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, Role
 from dynafast.standby import ClusterRole, Phase
 from tests.core.access import Caller, connect
-from tests.core.harness import Cluster, Pipe
+from tests.core.harness import Cluster
 
 WRITER = [None, 7, 2, 0]
 STATE = [b"key", [[b"value", 0]], 0, 0, 0]
@@ -45,25 +45,6 @@ def test_only_an_admin_may_write_as_a_mirror_or_give_a_version_from_the_future()
     pipe = connect(Caller(Role.CLIENT, Level.WRITE))
     assert pipe.ask(Op.APPLY, [[1, 1], 7, 2, 0], [STATE])[2] == "forbidden"
     assert pipe.ask(Op.APPLY, WRITER, [[ATOMIC_PREFIX + b"key", [], 2**61, 0, 0]])[2] == "forbidden"
-
-
-def test_a_cluster_with_a_member_of_an_earlier_release_does_not_become_a_standby():
-    cluster = Cluster(3)
-    state = cluster.members[0].node.cluster
-    state.peer_ops[cluster.members[1].node.cluster.own.id] -= {Op.STANDBY, Op.APPLY, Op.FENCE, Op.LOAD}
-    client = cluster.client(0)
-    assert client.ask(Op.STANDBY, "all", STANDBY)[2] == "version-mismatch"
-    assert client.ask(Op.APPLY, WRITER, [STATE])[2] == "unknown-op"
-    assert client.ask(Op.FENCE, WRITER, [])[2] == "unknown-op"
-    assert "standby" not in client.ask(Op.STATUS, None)[2]
-
-
-def test_a_standby_refuses_a_peer_of_an_earlier_release():
-    cluster = Cluster(1, replicas=1, r=1, w=1)
-    assert cluster.client(0).ask(Op.STANDBY, "all", STANDBY)[2]["accepted"]
-    hello = {"role": "peer", "node": b"stranger", "generation": 1, "cluster": cluster.facts.cluster}
-    assert Pipe(cluster.members[0]).hello(**hello)[2] == "version-mismatch"
-    assert Pipe(cluster.members[0]).hello(**hello, ops=[int(Op.STANDBY)])[0] == Op.HELLO
 
 
 def test_a_single_node_responds_to_an_apply_whose_agreement_times_out():

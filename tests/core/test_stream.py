@@ -46,14 +46,6 @@ def test_join_streams_pages_and_looks_up_no_record() -> None:
     assert calls[Op.KEYS] == calls[Op.READ] == 0
 
 
-def test_donor_of_an_earlier_release_is_asked_for_keys_and_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    knows = ClusterState.knows
-    monkeypatch.setattr(ClusterState, "knows", lambda self, peer, op: op != Op.STREAM and knows(self, peer, op))
-    calls = join(200)
-    assert calls[Op.STREAM] == 0
-    assert calls[Op.READ] > 0
-
-
 def begin() -> tuple[ClusterState, Any]:
     """Return a node, and its stream of partition 0, which has asked for the first page."""
     cluster = Cluster(3)

@@ -21,7 +21,6 @@ from dynafast.protocol import Op
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Batch
 from dynafast.storage.memory import MemoryStore
-from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster, Link, Member
 from tests.core.requests import CODE, CONTEXT, PUT_CONTEXT, W1, W2, W3, outsiders, pipe, stored, values
 from tests.core.stories import holders, run_ms
@@ -43,8 +42,16 @@ def no_repair(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def in_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As beside a release without fences."""
-    monkeypatch.setattr(PageCollection, "_knows_pages", lambda _self, _peer: False)
+    """Collect all tombstones by key, as if a barrier had left their partitions unclear."""
+
+    def pass_on(collection):
+        while collection.queue.ready:
+            page = collection.queue.ready.popleft()
+            for key, digest in page.digests.items():
+                collection._by_key.add(key, digest)
+            collection.queue.release(page)
+
+    monkeypatch.setattr(PageCollection, "_verify_next", pass_on)
 
 
 def waits(member: Member) -> tuple[int, str | None]:

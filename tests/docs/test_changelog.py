@@ -1,4 +1,4 @@
-"""CHANGELOG.md tells operators what to do for each release, and tests/upgrade knows each release."""
+"""CHANGELOG.md tells operators what to do for each release, and tests/upgrade knows the last one."""
 
 import re
 
@@ -13,6 +13,6 @@ def test_each_release_says_what_an_operator_must_do() -> None:
     assert [section.splitlines()[0] for section in SECTIONS if "\n### What you must do\n\n- " not in section] == []
 
 
-def test_the_upgrade_test_knows_each_earlier_release() -> None:
+def test_the_upgrade_test_knows_the_last_release() -> None:
     names = [re.split(r"[,\n]", section)[0] for section in SECTIONS]
-    assert [name for name in reversed(names) if name not in ("Unreleased", __version__)] == list(RELEASES)
+    assert [name for name in names if name not in ("Unreleased", __version__)][:1] == list(RELEASES)

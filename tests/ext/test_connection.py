@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynafast._ext.codec import FrameReader
+from dynafast.core.cluster.compatibility import own_release
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.seats import pack as pack_seats
-from dynafast.core.formats.stages import NEWEST_STAGE
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Pipe, framed
 from tests.core.stories import run_ms
@@ -22,7 +22,7 @@ from tests.core.stories import run_ms
 KEY_MAX, VALUE_MAX, FRAME_MAX = 4096, 8 << 20, 16 << 20
 W1 = b"1" * 16
 HELLO = [0, 0, {"version": 1, "role": "client"}]
-PEER = {"version": 1, "role": "peer", "node": b"n" * 8, "generation": 1, "formats": NEWEST_STAGE.stored}
+PEER = {"version": 1, "role": "peer", "node": b"n" * 8, "generation": 1, **own_release()}
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ import dynafast.core.redis.operations  # noqa: F401 - registers the handlers
 from dynafast._ext.data import encoded
 from dynafast._ext.data.values import Value, run_one
 from dynafast.core.redis.value import HASH, LIST, SET, ZSET
-from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, NEWEST_FORMAT
+from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from tests.ext.leaks import assert_no_leak
 
 # b"\x18" * 25 equals the end of the encoding of b"\x18" * 24, whose head ends with that byte.
@@ -120,7 +120,7 @@ def test_no_wrong_byte_makes_a_method_read_beyond_the_collection(kind):
 
 
 def run(value, *words):
-    return run_one(value, list(words), data_format=NEWEST_FORMAT)
+    return run_one(value, list(words))
 
 
 def test_a_command_on_malformed_bytes_fails_and_changes_nothing():

@@ -9,7 +9,6 @@ import pytest
 from dynafast._ext.data.record import Record
 from dynafast._ext.keys import item_key, position_of
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.formats.stages import NEWEST_STAGE, FormatStage
 from dynafast.protocol import Op
 from dynafast.storage.interface import object_key
 from tests.core.harness import Cluster, framed
@@ -43,10 +42,9 @@ def requests(key: bytes) -> bytes:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("stage", [NEWEST_STAGE, FormatStage.OLD], ids=lambda stage: f"format-{stage.enabled}")
-def test_requests_of_every_kind_leak_nothing(stage: FormatStage) -> None:
+def test_requests_of_every_kind_leak_nothing() -> None:
     """Counted by frames: a client's request makes about three more between the nodes. Clients come and go."""
-    cluster = Cluster(3, partitions=8, stage=stage)
+    cluster = Cluster(3, partitions=8)
     frames = [requests(key) for key in KEYS]
     hello = pack(HELLO)
     answered = 0

@@ -9,6 +9,7 @@ import trio
 from dynafast._ext.codec import frame
 from dynafast.address import Address
 from dynafast.config import load
+from dynafast.core.cluster.compatibility import own_release
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import ConfigError, NotReachedError, RefusedError
 from dynafast.net.start import Start, begin
@@ -17,6 +18,7 @@ from dynafast.storage.memory import MemoryStore
 
 FACTS = ClusterFacts(cluster=b"c" * 16, partitions=8, replicas=3, read_quorum=2, write_quorum=2)
 LETS_IN = [int(Op.OK), 1, {**FACTS.to_wire(), "round": 0, "entries": []}]
+HELLO = {"version": 1, "role": "node", "name": "seed", **own_release()}
 
 
 def refuses(code: str, message: str = "pretended") -> list[object]:
@@ -29,7 +31,11 @@ def enter(*answers: list[object], store: MemoryStore | None = None, **flags: str
     async def answer(message: list[object], stream: trio.SocketStream) -> None:
         async with stream:
             await stream.receive_some()
+            if message[0] != Op.HELLO:
+                await stream.send_all(frame([int(Op.HELLO), 0, HELLO]))
+                await stream.receive_some()
             await stream.send_all(frame(message))
+            assert await stream.receive_some() == b"", "the node has sent more"
 
     async def main() -> Start:
         async with trio.open_nursery() as nursery:
@@ -54,10 +60,10 @@ def test_a_seed_that_refuses_for_a_reason_of_its_own_is_not_the_last_to_be_asked
     assert enter(refuses(code), LETS_IN).identity.facts == FACTS
 
 
-@pytest.mark.parametrize("answer", [LETS_IN, refuses("name-taken")])
-def test_a_machine_does_not_join_through_a_seed_that_cannot_replace_its_host(answer):
-    with pytest.raises(RefusedError, match="earlier release"):
-        enter(answer, workers="2", replace="m")
+@pytest.mark.parametrize(("told", "remedy"), [({"ops": [0]}, "to 0.5.0 first"), ({"stage": 5}, "dynafast upgrade")])
+def test_a_seed_of_an_earlier_release_or_format_is_sent_no_join(told, remedy):
+    with pytest.raises(RefusedError, match=f"node seed runs .*{remedy}"):
+        enter([int(Op.HELLO), 0, HELLO | told], LETS_IN)
 
 
 def test_a_refusal_that_every_seed_would_give_is_raised_at_once() -> None:

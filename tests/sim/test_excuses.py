@@ -111,18 +111,6 @@ def test_an_overwrite_may_inherit_a_rank_from_a_wrong_system_clock(clock_error_s
     assert needed(history, overwrite) == expected
 
 
-@pytest.mark.parametrize(
-    ("old", "overwrite", "expected"), [(True, True, {"crossed-in-format-4"}), (False, True, None), (True, False, None)]
-)
-def test_crossed_writes_may_be_lost_only_in_format_4_and_beside_an_overwrite(old, overwrite, expected):
-    history = new_history()
-    for write in [begin(history, before_format_5=old, overwrite=overwrite) for _ in range(2)]:
-        finish(history, write)
-    assert needed(history, None) == expected
-    finish(history, begin(history, before_format_5=old))  # this one crosses nothing
-    assert needed(history, None) is None
-
-
 def test_a_node_may_refuse_only_the_overtaken_writes_that_it_has_handled(stage):
     history, replica, (relay, bystander) = stage.history(KEY), stage.holders(KEY)[0], stage.others(KEY)
     slow = begin(history, sent_to=[relay.address, relay.address])

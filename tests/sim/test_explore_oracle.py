@@ -8,7 +8,7 @@ from dynafast._ext.data.record import Record, name_of
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.explore.history import DAY_S, History, LastRead, Read, TrialWrite
 from dynafast.sim.explore.laws import broken_law
-from dynafast.sim.explore.oracle import in_format_4, judge
+from dynafast.sim.explore.oracle import judge
 from dynafast.sim.machines.world import SECOND
 
 
@@ -94,18 +94,6 @@ def test_exactly_one_of_two_concurrent_overwrites_stays(script):
     assert [script.verdict(*shown) for shown in ([a], [b], [], [a, b])] == [None, None, "lost", "stale"]
     script.read(a)
     assert [script.verdict(a), script.verdict(b)] == [None, "no-order"]
-
-
-@pytest.mark.parametrize(("in_flight", "expected"), [(True, "crossed-in-format-4"), (False, "stale")])
-def test_format_4_may_show_an_old_value_only_while_its_overwrite_is_in_flight(script, in_flight, expected):
-    old, new = script.write(), script.send(overwrite=True)
-    if not in_flight:
-        script.ack(new)
-    script.read(old, new)
-    if in_flight:
-        script.ack(new)
-    script.read(new)
-    assert in_format_4(script.history, judge(script.history)).name == expected
 
 
 def test_a_history_that_repeats_a_read_many_times_gets_a_verdict(script):

@@ -187,8 +187,7 @@ def test_a_touch_keeps_a_sibling_that_had_expired_for_its_read():
     assert replay(schedule) == []
 
 
-def test_updates_that_bypass_the_home_may_be_siblings_only_in_format_4():
-    assert replay(Schedule.parse("key,format4 C:update D:update,via=1/2")) == []
+def test_updates_that_bypass_the_home_are_no_siblings():
     assert len(played("key C:update D:update,via=1/2").history.reads[-1].shown) == 1
 
 

@@ -48,7 +48,7 @@ def test_named_faults_are_the_only_ones():
 
 
 def test_every_request_and_response_is_a_step():
-    assert {"GIVE", "GIVE response", "GC_FENCE response", "leader-yields"} <= set(STEPS)
+    assert {"GIVE", "GIVE response", "GC_BARRIER response", "leader-yields"} <= set(STEPS)
     assert len(STEPS) > 2 * sum(bool(op.roles) for op in Op)
 
 

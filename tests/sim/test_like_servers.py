@@ -1,24 +1,16 @@
-"""Seeds switch the data format and let GC wait, and idle nodes sleep, as servers do."""
-
-from collections import Counter
+"""Seeds let GC wait, and idle nodes sleep, as servers do."""
 
 import pytest
 
-from dynafast.core.formats.switch import FormatSwitch
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.trees import Scrub
-from dynafast.limits import NEWEST_FORMAT, TIMEOUT_MAX_MS
+from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.shell.tick_schedule import TICK_NS
 from dynafast.sim.bugs.patches import applied, around, nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw
-from dynafast.sim.explore.trial import Rig
 from dynafast.sim.machines.world import MS, World
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
-
-
-def formats(machines):
-    return {machine.node.runner.component(FormatSwitch).stage.enabled for machine in machines}
 
 
 def cluster_with_clients(**options):
@@ -27,35 +19,9 @@ def cluster_with_clients(**options):
     return stage.sim
 
 
-def test_ordinary_seeds_draw_every_format_and_both_waiting_times():
+def test_ordinary_seeds_draw_both_waiting_times():
     drawn = [draw(World(seed), nodes=5, ops=1, faults=None) for seed in range(1, 101)]
-    counts = Counter(options.format for options in drawn)
-    assert sorted(counts) == list(range(2, NEWEST_FORMAT + 1))
-    assert counts[NEWEST_FORMAT] > 70
     assert {options.gc_wait_ms for options in drawn} == {0, TIMEOUT_MAX_MS}
-
-
-def test_scenarios_and_the_explorer_run_the_current_format():
-    assert formats(cluster_with_clients().hosts) == {NEWEST_FORMAT}
-    assert formats(Rig(3).cluster.machines) == {NEWEST_FORMAT}
-
-
-@pytest.mark.parametrize("first", range(2, NEWEST_FORMAT))
-def test_the_format_is_switched_while_clients_work(first):
-    sim = cluster_with_clients(format=first)
-    assert formats(sim.hosts) == {first}
-    sim.safety()
-    assert sim.outcomes["upgrade amid calls"] == 1
-    assert formats(sim.hosts) == {NEWEST_FORMAT}
-    sim.liveness()
-
-
-def test_a_node_that_has_missed_the_switch_is_noticed():
-    sim = cluster_with_clients(format=4)
-    sim.hosts[1].node.runner.component(FormatSwitch)._advance = nothing
-    sim.safety()
-    with pytest.raises(ViolationError, match="n1 still writes format 4"):
-        sim.wait(sim.unrest, 1000 * MS)
 
 
 def test_gc_waits_for_a_minute_and_then_meets_clients():

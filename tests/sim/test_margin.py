@@ -5,7 +5,6 @@ from functools import partial
 import pytest
 
 from dynafast._ext.codec import loads
-from dynafast._ext.data.record import Record
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc import epochs
 from dynafast.core.gc.barrier import Barriers
@@ -17,7 +16,6 @@ from dynafast.core.transfer.sender import TransferSender
 from dynafast.protocol import ATOMIC_PREFIX, Op, Status
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, applied, around, during, instead, nothing
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.checks.holdings import live_dots
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Process
 from dynafast.sim.machines.traffic import ops_in
@@ -245,12 +243,3 @@ def test_an_entry_must_be_synced_before_others_hear_of_it():
     host.node.cluster.change_own(Batch(), weight=2)
     with pytest.raises(ViolationError, match=r"promise-is-synced: version \d+ of the entry of n0"):
         stage.wait(2)
-
-
-@pytest.mark.parametrize(("floor", "live"), [(0, [(1, 1)]), (99, [(1, 1)]), (100, []), (200, [])])
-def test_a_value_below_an_overwrite_of_format_4_needs_no_copy(floor, live):
-    value = (1, 1, 100, b"v" * 16, b"value")
-    deletion = (2, 1, 200, b"d" * 16, None, (), 0, (0, floor, 0))
-    record = Record([(1, 1, 100), (2, 1, 200)], [value, deletion])
-    assert live_dots(stored_as(KEY), record, now=300) == live
-    assert bool(record.shown_at(300)) == bool(live)

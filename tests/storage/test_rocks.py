@@ -18,7 +18,7 @@ from rocksdict import Options, Rdict
 
 from dynafast._ext.checksum import seal
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError, StoreFormatError
-from dynafast.limits import OLDEST_FORMAT
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.storage import database
 from dynafast.storage.interface import READ_MAX, Batch, Family, entries
 from dynafast.storage.opening import FORMAT_KEY
@@ -116,9 +116,9 @@ def test_another_format_version_is_refused_naming_both(tmp_path: Path) -> None:
     rig.open().close()
     rig.alter(Family.META, FORMAT_KEY, lambda _: seal(FORMAT_KEY, b"99"))
     for _ in range(2):  # refusing changes nothing, and leaves no lock behind
-        with pytest.raises(StoreFormatError, match=f"99.*versions {OLDEST_FORMAT}"):
+        with pytest.raises(StoreFormatError, match=f"99.*versions up to {NEWEST_FORMAT}"):
             rig.open()
-    rig.alter(Family.META, FORMAT_KEY, lambda _: seal(FORMAT_KEY, b"%d" % OLDEST_FORMAT))
+    rig.alter(Family.META, FORMAT_KEY, lambda _: seal(FORMAT_KEY, b"%d" % NEWEST_FORMAT))
     store = rig.open()
     assert (store.boot, store.was_clean) == (2, True)
     store.close()

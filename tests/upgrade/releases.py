@@ -16,10 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from dynafast.releases import RELEASES as ALL_RELEASES
-
-RELEASES = [name for name in ALL_RELEASES if "." in name]  # those with a version number; the last one comes last
-DEVELOPMENT_BUILDS = ["8887ba82", "cb20809b"]  # those that the tests run beside this checkout
+# The releases that this one serves with, each with its commit, since a tag may not travel with the repository.
+RELEASES = {"0.5.0": "6ef522a0f6783a7b9517b7691a1880907b41b20f"}
 
 ROOT = Path(__file__).resolve().parents[2]
 SAVED = Path(__file__).with_name("saved")
@@ -40,7 +38,7 @@ def build(name: str) -> Path:
     """Return the folder with a release, built in place. Fail the test if the history does not have the release."""
     if not (ROOT / ".git").exists():
         pytest.skip("releases are built from the history of the repository: run this test in a clone")
-    commit = ALL_RELEASES[name].commit
+    commit = RELEASES[name]
     folder = ROOT / "build" / "releases" / commit
     built = folder / f"built-{sys.implementation.cache_tag}"
     folder.parent.mkdir(parents=True, exist_ok=True)
@@ -84,6 +82,6 @@ def _compile(folder: Path) -> None:
 
 
 if __name__ == "__main__":
-    for release in [*RELEASES, *DEVELOPMENT_BUILDS]:
+    for release in RELEASES:
         with suppress(pytest.skip.Exception):  # the tests will report it
             build(release)

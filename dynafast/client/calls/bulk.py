@@ -7,9 +7,9 @@ from operator import itemgetter, length_hint
 from typing import Any, TypeVar
 
 from dynafast._ext.client.arguments import as_bytes, as_pair
-from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, Step
+from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, BaseCalls, Step
 from dynafast.client.calls.keys import needs_tombstone
-from dynafast.client.calls.misses import MissCalls, reached_only_fallbacks
+from dynafast.client.calls.misses import may_delete_unread
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import BulkError, DynafastError
 
@@ -21,7 +21,7 @@ _Key = TypeVar("_Key", bound=bytes | str)
 Pairs = Iterable[tuple[bytes | str, _T]] | Mapping[Any, _T]
 
 
-class BulkCalls(MissCalls):
+class BulkCalls(BaseCalls):
     """Reads, writes and deletes of one batch of keys."""
 
     __slots__ = ()
@@ -85,13 +85,12 @@ class BulkCalls(MissCalls):
             return
         read = yield from self._get_all(keys, reads, timeout)
         self._renew_limit(timeout)
-        unread_too = any(map(reached_only_fallbacks, read)) and (yield from self._may_delete_unread(reads))
         writes = []
         for key, found in zip(keys, read, strict=True):
             if isinstance(found, GetResult):
                 if needs_tombstone(found):
                     writes.append((PutResult, key, None, found.context, options, None))
-            elif unread_too and reached_only_fallbacks(found):
+            elif may_delete_unread(found, reads):
                 writes.append((PutResult, key, None, None, options, None))
             else:
                 note_failures(failed, [key], [found])

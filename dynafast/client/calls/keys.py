@@ -6,8 +6,8 @@ from typing import Any
 
 from dynafast._ext.client.arguments import as_key, as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
-from dynafast.client.calls.base import CallSteps, Step, asked
-from dynafast.client.calls.misses import Miss, MissCalls, miss_in, reached_only_fallbacks, unproven_miss
+from dynafast.client.calls.base import BaseCalls, CallSteps, Step, asked
+from dynafast.client.calls.misses import Miss, may_delete_unread, miss_in, unproven_miss
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import OverloadedError, RefusedError, UnavailableError
 
@@ -15,7 +15,7 @@ CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
 CAN_TOUCH = 8  # a flag in the receipt of a get (docs/reference/protocol.md)
 
 
-class KeyCalls(MissCalls):
+class KeyCalls(BaseCalls):
     """Get, put, delete, and the updates that consist of them."""
 
     __slots__ = ()
@@ -80,7 +80,7 @@ class KeyCalls(MissCalls):
         try:
             found = yield from self._reading(GetResult, key, reads)
         except UnavailableError as error:
-            if not (overwrite and reached_only_fallbacks(error) and (yield from self._may_delete_unread(reads))):
+            if not (overwrite and may_delete_unread(error, reads)):
                 raise
             yield from self._writing(PutResult, key, None, None, options, None)
             return None

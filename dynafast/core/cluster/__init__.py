@@ -8,5 +8,6 @@
 * `tolerance`: how many hosts may fail.
 * `heartbeats`: how often they hear from each other.
 * `identity`: what a data directory stores of all this.
+* `compatibility`: with which releases a node serves.
 * `state`: `ClusterState` joins them, and derives the view that requests use.
 """

@@ -31,6 +31,7 @@ from dynafast.core.feed.polls import RETRY, FeedPolls
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.responses import ABSENT
+from dynafast.core.requests.rights import listed_prefixes
 from dynafast.errors import (
     AccessDeniedError,
     DynafastError,
@@ -94,7 +95,7 @@ class FeedReads(RequestHandler):
 
     def _states(self, connection: Connection, id: int, request: messages.States) -> None:
         polls = self.runner.component(FeedPolls)
-        allowed = polls.prefixes(connection.prefix or b"")
+        allowed = listed_prefixes(connection.prefix or b"")
         if not all(key.startswith(allowed) for key in request.keys):
             raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
         polls.admit(connection)

@@ -4,10 +4,10 @@ from dynafast._ext.data.values import CommandError, Value, added, integer, synta
 from dynafast.core.redis.numbers import INT_MAX, float_sum, long_double
 from dynafast.core.redis.patterns import cursor_of, scan_members
 from dynafast.core.redis.replies import Reply, as_map, wrong_arity
-from dynafast.core.redis.table import NEEDS_FORMAT_3, RANDOM, READ, WRITE, Words, command
+from dynafast.core.redis.table import COLLECTIONS, RANDOM, READ, WRITE, Words, command
 from dynafast.core.redis.value import HASH, bounded, flattened, sample, sample_size
 
-READS, WRITES = READ | NEEDS_FORMAT_3, WRITE | NEEDS_FORMAT_3
+READS, WRITES = READ | COLLECTIONS, WRITE | COLLECTIONS
 
 
 @command("HSET key field value [field value ...]", -4, WRITES, name="hset")

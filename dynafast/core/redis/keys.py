@@ -5,7 +5,7 @@ from functools import partial
 from dynafast._ext.data import values
 from dynafast._ext.data.values import Value, integer
 from dynafast.core.redis.replies import Reply, first_error
-from dynafast.core.redis.table import LWW, NEEDS_FORMAT_3, READ, WRITE, Kind, Spread, Words, command
+from dynafast.core.redis.table import COLLECTIONS, LWW, READ, WRITE, Kind, Spread, Words, command
 from dynafast.core.redis.value import load_collection, type_name
 
 compiled = partial(command, family="keys")
@@ -73,7 +73,7 @@ def peek(value: Value, _args: Words) -> Reply:
     return value.data if value.collection or value.data is None else 0
 
 
-@command("LOAD key collection|string data unix-milliseconds", 5, WRITE | NEEDS_FORMAT_3, internal=True)
+@command("LOAD key collection|string data unix-milliseconds", 5, WRITE | COLLECTIONS, internal=True)
 def load(value: Value, args: Words) -> Reply:
     """Replace the value and the expiry, of which 0 means never. Scripts and imports write with this."""
     kind, data, end = args[0], args[1], integer(args[2], least=0)

@@ -4,10 +4,10 @@ from dynafast._ext.data.values import CommandError, UnsupportedError, Value, int
 from dynafast.core.redis.numbers import INT_MAX, count_of, double, span
 from dynafast.core.redis.replies import NULL_ARRAY, Reply, is_error, wrong_arity
 from dynafast.core.redis.sets import COUNTED, counted_keys
-from dynafast.core.redis.table import NEEDS_FORMAT_3, READ, WRITE, Kind, Positions, Spread, Words, command
+from dynafast.core.redis.table import COLLECTIONS, READ, WRITE, Kind, Positions, Spread, Words, command
 from dynafast.core.redis.value import LIST, SET, ZSET, type_name
 
-READS, WRITES = READ | NEEDS_FORMAT_3, WRITE | NEEDS_FORMAT_3
+READS, WRITES = READ | COLLECTIONS, WRITE | COLLECTIONS
 TWO_KEYS = Positions(1, 2, 1)
 SIDES = (b"LEFT", b"RIGHT")
 

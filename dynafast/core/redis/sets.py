@@ -7,11 +7,11 @@ from dynafast._ext.data.values import CommandError, UnsupportedError, Value, int
 from dynafast.core.redis.numbers import count_of
 from dynafast.core.redis.patterns import cursor_of, scan_members
 from dynafast.core.redis.replies import Reply, as_set, first_error
-from dynafast.core.redis.table import NEEDS_FORMAT_3, RANDOM, READ, WRITE, Kind, Positions, Spread, Words, command
+from dynafast.core.redis.table import COLLECTIONS, RANDOM, READ, WRITE, Kind, Positions, Spread, Words, command
 from dynafast.core.redis.value import SET, TYPES, Type, bounded, sample, sample_size
 from dynafast.limits import MEMBERS_MAX_COUNT
 
-READS, WRITES = READ | NEEDS_FORMAT_3, WRITE | NEEDS_FORMAT_3
+READS, WRITES = READ | COLLECTIONS, WRITE | COLLECTIONS
 COUNTED = Positions(counted=1)
 COMBINED_MAX = 2 * MEMBERS_MAX_COUNT  # members of all the sorted sets that one command combines
 SETS_COMBINED_MAX = 8 * MEMBERS_MAX_COUNT  # the same for sets, which take less time

@@ -17,7 +17,7 @@ from dynafast.core.redis.replies import Reply, Shape, wrong_arity
 READ = 1  # reads keys and changes none
 WRITE = 2  # needs a token that may write
 LWW = 4  # also served on database 0 of ``--resp``, where the last write wins
-NEEDS_FORMAT_3 = 8  # needs the data format that has collections
+COLLECTIONS = 8  # works on a hash, set, sorted set or list
 RANDOM = 16  # the handler gets a random seed as its last argument
 NO_MULTI = 32  # cannot be part of a transaction
 NO_AUTH = 64  # may be sent before the client has authenticated
@@ -172,9 +172,9 @@ def command(
         if kind is Kind.KEY:
             OPERATIONS[container] = row
             words = abs(arity) - (not flags & RANDOM)  # without the key; with a seed in its place
-            uses_collections = bool(flags & NEEDS_FORMAT_3)
+            uses_collections = bool(flags & COLLECTIONS)
             register(container, row.handler, words if arity > 0 else -words, uses_collections=uses_collections)
-        if each or (kind is Kind.KEY and not (internal or shape or flags & (RANDOM | NEEDS_FORMAT_3))):
+        if each or (kind is Kind.KEY and not (internal or shape or flags & (RANDOM | COLLECTIONS))):
             run_directly(container, arity, reads=bool(flags & READ), lww=bool(flags & LWW), each=each)
         return handler
 

@@ -13,10 +13,10 @@ from dynafast.core.redis.numbers import count_of, double, span
 from dynafast.core.redis.patterns import cursor_of, scan_members
 from dynafast.core.redis.replies import NULL_ARRAY, Reply, as_doubles, scored
 from dynafast.core.redis.sets import COUNTED, Members, combined, counted_keys, difference, intersection, limit_of
-from dynafast.core.redis.table import NEEDS_FORMAT_3, RANDOM, READ, WRITE, Kind, Spread, Words, command
+from dynafast.core.redis.table import COLLECTIONS, RANDOM, READ, WRITE, Kind, Spread, Words, command
 from dynafast.core.redis.value import SET, ZSET, bounded, flattened, sample
 
-READS, WRITES = READ | NEEDS_FORMAT_3, WRITE | NEEDS_FORMAT_3
+READS, WRITES = READ | COLLECTIONS, WRITE | COLLECTIONS
 ADD_OPTIONS = (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR")
 BY_RANK, BY_SCORE, BY_LEX = b"", b"BYSCORE", b"BYLEX"
 LIMIT = "[LIMIT offset count]"

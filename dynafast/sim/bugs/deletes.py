@@ -1,10 +1,9 @@
 """The injected bugs of deletes that find nothing. Those without a patch are fault points in compiled code."""
 
 from dynafast.client.calls import keys
-from dynafast.client.calls.misses import MissCalls
 from dynafast.core.health import doubt
 from dynafast.core.health.doubt import Doubt
-from dynafast.sim.bugs.patches import Bug, instead, nothing, skipped
+from dynafast.sim.bugs.patches import Bug, instead, nothing
 
 UNDONE = ("delete-holds",)
 
@@ -22,7 +21,7 @@ BUGS = {
     "trust-lone-tombstone": Bug("logout-after-one-that-failed", ("story: the miss is in doubt",)),
     "del-needs-a-replica": Bug("del-without-a-replica", ("story: the reply",)),
     "delete-needs-a-replica": Bug(
-        "logout-without-a-replica", ("story: the delete succeeds",), instead(MissCalls, "_may_delete_unread", skipped())
+        "logout-without-a-replica", ("story: the delete succeeds",), instead(keys, "may_delete_unread", nothing)
     ),
     "unseen-item-is-deleted": Bug(
         "item-out-of-reach", ("story: the delete fails",), instead(keys, "unproven_miss", nothing)

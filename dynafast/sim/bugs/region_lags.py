@@ -8,10 +8,14 @@ from dynafast.sim.bugs.patches import Bug, Function, around, instead
 UNDERSTATED = ("lag-is-bound",)
 
 
-def _as_if_mixed(inherit: Function, lag: RegionLag, ages_ms: object, requested_ns: int) -> None:
+def _count_from_start(lag: RegionLag, *_given: object) -> None:
+    lag._known_ns = [lag._started_ns] * len(lag._known_ns)
+
+
+def _from_start_unless_told(inherit: Function, lag: RegionLag, ages_ms: object, requested_ns: int) -> None:
     inherit(lag, ages_ms, requested_ns)
     if ages_ms is None:
-        lag._count_from_start()
+        _count_from_start(lag)
 
 
 def _skipping_the_dead(update: Function, arrivals: Arrivals, least_copies: int, now_ns: int) -> None:
@@ -60,10 +64,10 @@ BUGS = {
     "lag-counts-from-join": Bug(
         "node-joins-beside-a-stale-region",
         UNDERSTATED,
-        instead(RegionLag, "_inherit", lambda lag, *_: lag._count_from_start()),
+        instead(RegionLag, "_inherit", _count_from_start),
     ),
     "lag-takes-silence-for-zero": Bug(
-        "node-restarts-before-its-first-save", UNDERSTATED, around(RegionLag, "_inherit", _as_if_mixed)
+        "node-restarts-before-its-first-save", UNDERSTATED, around(RegionLag, "_inherit", _from_start_unless_told)
     ),
     "lag-ignores-takeovers": Bug(
         "stale-replica-gives-its-seat-away", UNDERSTATED, instead(RegionLag, "_note_takeovers", lambda *_: None)

@@ -18,7 +18,7 @@ EPOCH_AT = {
     **dict.fromkeys((Op.MERGE, Op.OFFER, Op.PREPARE, Op.ACCEPT, Op.PROPOSE, Op.GC_PROMISE, Op.GC_ACCEPT), 1),
     Op.HINT: 0,
 }
-_STEPS = frozenset({Op.GC_VERIFY, Op.GC_FENCE, Op.GC_BARRIER, Op.GC_REAP})
+_STEPS = frozenset({Op.GC_VERIFY, Op.GC_BARRIER, Op.GC_REAP})
 
 Tombstone = tuple[bytes, bytes, bytes]  # the id of a node, an object key, and the digest of its record
 

@@ -27,7 +27,7 @@ from dynafast.sim.checks.clocks import NEVER, offset_of
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
 from dynafast.sim.checks.holdings import covers
 from dynafast.sim.checks.losses import ACKNOWLEDGED, SILENT, Cause, Loss
-from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_before, unreplaced
+from dynafast.sim.checks.writes import Deletion, Dot, Write, over_before, unreplaced
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host, Process
@@ -74,10 +74,6 @@ class Excuse(Enum):
     # Concurrent writes
     OVERWRITTEN = "The other write survives as a sibling if it is later, and is replaced if it is earlier"
     WRITE_BEATS_TOUCH = "The write or delete wins, whichever came first"
-    CROSSED_IN_FORMAT_4 = (
-        "crossed writes can be lost or come back, a get during an overwrite can show the old value beside the new one",
-        "operations/upgrade.md",
-    )
     OVERTAKEN = (
         "A node may refuse a write as late if a later one has overtaken it, and either is an overwrite.",
         RARE_CASES,
@@ -396,10 +392,6 @@ def for_absence(history: KeyHistory, missing: int, seen: int, now_ns: int, since
     if missing & ~union(reasons):  # rarer excuses come later, so that they count only where they are needed
         reasons |= for_expiry(history, now_ns, since_ns)
         _add_losers(history, missing, seen, reasons)
-    if missing & ~union(reasons):
-        crossed = (write for write in history.writes if for_crossing(history, write))
-        reasons[Excuse.CROSSED_IN_FORMAT_4] |= and_seen(crossed)
-        _add_losers(history, missing, seen, reasons)
     return reasons
 
 
@@ -482,7 +474,7 @@ def for_earlier_winner(history: KeyHistory, winner: Write, loser: Write) -> Excu
         return Excuse.DISJOINT_QUORUMS
     if winner.told >= loser.sent and (excuse := for_missed_write(history, winner, loser.started_ns, loser.acked_ns)):
         return excuse
-    return for_beaten_retry(history, loser, winner) or for_crossing(history, winner) or for_crossing(history, loser)
+    return for_beaten_retry(history, loser, winner)
 
 
 def for_late_arrival(history: KeyHistory, shown: Write, later: Write, now_ns: int) -> Excuse | None:
@@ -490,22 +482,6 @@ def for_late_arrival(history: KeyHistory, shown: Write, later: Write, now_ns: in
     is_missable = not shown.bit & history.strict or for_missed_write(history, shown, later.started_ns)
     if is_missable and later.bit & union(for_absence(history, later.bit, 0, now_ns, 0)):
         return Excuse.FORGOTTEN_WINNER
-    return None
-
-
-def for_crossing(history: KeyHistory, write: Write) -> Excuse | None:
-    """Excuse the loss or return of a write that was in flight together with another, before the switch to format 5.
-
-    An overwrite of the key must have begun by then, since format 4 moves a write to another rank only because of one.
-    """
-    first = next((one for one in history.writes if one.overwrite and one.took_effect), None)
-    if first is None or not write.took_effect:
-        return None
-    for other in history.writes:
-        if (write.before_format_5 or other.before_format_5) and other is not write and other.took_effect:
-            are_concurrent = not (write.precedes(other) or other.precedes(write))
-            if are_concurrent and not (write.precedes(first) and other.precedes(first)):
-                return Excuse.CROSSED_IN_FORMAT_4
     return None
 
 
@@ -638,7 +614,7 @@ def for_lost_touch(history: KeyHistory, write: Write, end: int) -> Excuse | None
 
 def for_return(history: KeyHistory, write: Write) -> Excuse | None:
     """Excuse that a write is shown after it was replaced or deleted."""
-    return _for_outlasting(history, write) or for_crossing(history, write)
+    return _for_outlasting(history, write)
 
 
 def _for_outlasting(history: KeyHistory, write: Write) -> Excuse | None:

@@ -244,7 +244,7 @@ class KeyHistory:
         """Note the copies of writes in a record that a node has stored. *time* is the one by which it orders writes.
 
         A copy takes effect when its dot first appears. But all retries have one dot, so that counts once on each host.
-        A node *keeps_ranks* if it is one of the key's own replicas, and has format 5.
+        A node *keeps_ranks* if it is one of the key's own replicas.
         """
         self.reached[host] = joined(self.reached.get(host, {}), context_of(record))
         overwrites = self._overwrites_at.get(host, 0) if keeps_ranks else 0
@@ -256,7 +256,7 @@ class KeyHistory:
             write.ends.add(end)
             if not write.acked_ns:
                 write.met |= overwrites & ~self.remote
-            if write.overwrite and keeps_ranks and not write.before_format_5:
+            if write.overwrite and keeps_ranks:
                 overwrites |= write.bit
             copy = (actor, counter), host if actor == name_of(id) else ""
             if copy not in write.copies:

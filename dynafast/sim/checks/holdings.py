@@ -41,29 +41,11 @@ def dots_of(key: bytes, record: Record) -> list[Dot]:
 
 
 def values_of(key: bytes, record: Record) -> dict[Dot, int]:
-    """Return the versions of a record that have a value and are not outranked, each with its expiry; 0: it has none."""
+    """Return the versions of a record that have a value, each with its expiry; 0: it has none."""
     if is_atomic_key(key):
         return {record.versions[0][:2]: register_of(record).end} if holds_value(record) else {}
-    outranked = _outranked(record)
     rows = zip(record.versions, record.expiries, strict=True)
-    return {row[:2]: end for row, end in rows if row[4] is not None and row[:2] not in outranked}
-
-
-def _outranked(record: Record) -> set[Dot]:
-    """Return the versions that an overwrite of format 4 has replaced. Only that format keeps them in the record."""
-    overwrites = []
-    ranks = []
-    for version, marks in zip(record.versions, record.marks, strict=True):
-        actor, counter, time, write_id, _ = version
-        # The marks of format 5 also have a name.
-        rank, floor, _, *floor_name = marks
-        ranks.append(((actor, counter), rank or time, write_id))
-        if floor and not floor_name:
-            overwrites.append((floor, rank or time, write_id))
-    if not overwrites:
-        return set()
-    floor, _, winner = max(overwrites)
-    return {dot for dot, rank, write_id in ranks if rank <= floor and write_id != winner}
+    return {row[:2]: end for row, end in rows if row[4] is not None}
 
 
 def live_dots(key: bytes, record: Record, now: int) -> list[Dot]:

@@ -223,8 +223,7 @@ def _check_one_outcome(history: KeyHistory, shown: list[Write], covers: dict[int
             if not (wins and all(covers.get(actor, 0) >= counter for actor, counter in other.dots)):
                 continue
             history.clocks.refresh()
-            error = excuses.for_ignored_timestamps(history, other, write)
-            if not granted(error or excuses.for_crossing(history, write)):
+            if not granted(excuses.for_ignored_timestamps(history, other, write)):
                 detail = f"w{write.index} is shown, although the later overwrite w{other.index} has arrived"
                 raise ViolationError("one-outcome", detail, history)
 
@@ -278,10 +277,8 @@ def _check_newest(history: KeyHistory, due: int, shown: list[Write], now_ns: int
             for excuse in set(needed):
                 granted(excuse)
             return
-    newest = history.writes[due.bit_length() - 1]
-    if shown or not granted(excuses.for_crossing(history, newest)):
-        what = f"w{shown[0].index}" if shown else "nothing"
-        raise ViolationError("newest-wins", f"{what}, where a later overwrite was acknowledged", history)
+    what = f"w{shown[0].index}" if shown else "nothing"
+    raise ViolationError("newest-wins", f"{what}, where a later overwrite was acknowledged", history)
 
 
 def _check_set(history: KeyHistory, record: Record) -> None:

@@ -33,7 +33,7 @@ def _always(_fields: list[Any], _response: list[Any]) -> bool:
 PROMISES: dict[Op, Condition] = {
     **dict.fromkeys((Op.PREPARE, Op.ACCEPT, Op.PROPOSE, Op.GC_PROMISE, Op.GC_ACCEPT), _always),  # votes
     **dict.fromkeys((Op.GIVE, Op.CLAIM, Op.UNCLAIM, Op.PERMIT), _always),  # seats and departures
-    **dict.fromkeys((Op.ROUND, Op.REAP, Op.GC_VERIFY, Op.GC_FENCE, Op.GC_BARRIER, Op.GC_REAP), _always),  # GC
+    **dict.fromkeys((Op.ROUND, Op.REAP, Op.GC_VERIFY, Op.GC_BARRIER, Op.GC_REAP), _always),  # GC
     **dict.fromkeys((Op.ROOTS, Op.TREE, Op.KEYS, Op.PIECES, Op.STREAM, Op.MERGE, Op.HINT), _always),  # copies
     **dict.fromkeys((Op.CONFIRM, Op.MATCH), _always),  # states for the feed and for backups
     **dict.fromkeys((Op.STORE, Op.REPLACE), lambda _fields, response: response[3] & STORED_SYNCED),

@@ -38,7 +38,6 @@ class Write:
     first_stamp: int = 0  # the same, but a refusal as ``late`` does not change it
     rank: int = 0  # the option ``rank`` with which it was sent after such a refusal
     sent_to: list[str] = field(default_factory=list)  # the address of each attempt
-    before_format_5: bool = False  # whether a user began it before the cluster had switched to that format
     told: int = 0  # the latest time that its client or a system clock had at the acknowledgement
     resent: bool = False
     quorum: int = 0  # the W that its client asked for

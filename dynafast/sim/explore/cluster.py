@@ -23,7 +23,6 @@ from dynafast.core.health.doubt import FOREVER_NS
 from dynafast.core.node import Node
 from dynafast.core.requests.home_handover import Tenure
 from dynafast.errors import InvariantViolation
-from dynafast.limits import NEWEST_FORMAT
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.explore.schedule import REPLICAS, Setup
@@ -42,11 +41,9 @@ _placing = lru_cache(maxsize=8)(place)
 
 
 @cache
-def _founded(nodes: int, data_format: int, regions: int) -> tuple[list[Disk], int]:
+def _founded(nodes: int, regions: int) -> tuple[list[Disk], int]:
     """Return the disks of a new cluster with one partition, in preference order, and the time at which it stopped."""
-    scenario = ScenarioCluster(
-        nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format, regions=regions
-    )
+    scenario = ScenarioCluster(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, regions=regions)
     scenario.begin()
     return [host.disk.copy() for host in scenario.holders(KEY) + scenario.others(KEY)], scenario.world.now
 
@@ -147,8 +144,8 @@ class Cluster:
         pausing: the clients whose calls pause, and until when.
     """
 
-    def __init__(self, nodes: int, data_format: int = NEWEST_FORMAT, regions: int = 0) -> None:
-        disks, stopped_ns = _founded(nodes, data_format, regions)
+    def __init__(self, nodes: int, regions: int = 0) -> None:
+        disks, stopped_ns = _founded(nodes, regions)
         self.now_ns = (stopped_ns // SECOND + 1) * SECOND
         self.random = Random(0)  # noqa: S311 - must be repeatable, not secret
         self.busy: dict[str, Wire] = {}

@@ -17,7 +17,6 @@ With regions, only requests of the same region are strict with each other. Betwe
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from itertools import combinations
 from typing import NamedTuple
 
@@ -29,9 +28,7 @@ from dynafast.sim.explore.history import History, LastRead, Read, TrialWrite, na
 # The exceptions that the guarantees make.
 RETRIED_OVERWRITE = Excuse.RETRIED_OVERWRITE.label  # timestamps decide whether it beats an earlier write
 STRANDED_RETRY = Excuse.STRANDED_RETRY.label  # it can reappear once the key has forgotten that it was replaced
-CROSSED_IN_FORMAT_4 = Excuse.CROSSED_IN_FORMAT_4.label  # writes that are in flight together can be lost or come back
-EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY, CROSSED_IN_FORMAT_4)
-OF_CROSSINGS = ("lost", "revived", "stale", "no-order", "not-last", "merge-not-associative")
+EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY)
 REMEMBERED_WRITES = 4
 
 Order = dict[TrialWrite, set[TrialWrite]]  # for each write, all that come before it
@@ -75,29 +72,6 @@ def judge_updates(history: History) -> Finding | None:
             if read.final and one.region == other.region:
                 return _finding("sibling-updates", read, f"one of {one.name} and {other.name} must have started again")
     return None
-
-
-def in_format_4(history: History, finding: Finding) -> Finding:
-    """Return what a finding means in data format 4. There, two writes of a key with overwrites may have crossed."""
-    writes = [write for write in history.writes if not write.refused]
-    have_crossed = any(one.began < other.acked and other.began < one.acked for one, other in combinations(writes, 2))
-    if finding.name in OF_CROSSINGS and have_crossed and any(write.overwrite for write in writes):
-        return Finding(CROSSED_IN_FORMAT_4, finding.detail)
-    if finding.name in ("stale", "no-order"):
-        reads = [_after_its_overwrites(read) for read in history.reads]
-        if judge(replace(history, reads=reads)) is None:
-            return Finding(CROSSED_IN_FORMAT_4, finding.detail)
-    return finding
-
-
-def _after_its_overwrites(read: Read) -> Read:
-    """Return a read without the values that were acknowledged before an overwrite that it shows, and that is in flight.
-
-    Format 4 first stores an overwrite with the rank that its coordinator knows. If a replica has a value with a higher
-    rank, the two are siblings until the overwrite is stored again.
-    """
-    began = max((write.began for write in read.shown if write.overwrite and read.began < write.acked), default=0)
-    return replace(read, shown={write: days for write, days in read.shown.items() if write.acked >= began})
 
 
 class _Oracle:

@@ -8,7 +8,6 @@ import re
 from typing import Any, NamedTuple, Self
 
 from dynafast.errors import ConfigError
-from dynafast.limits import NEWEST_FORMAT, RANKS_FORMAT
 
 REPLICAS = 3
 AHEAD_MS = 7_200_000
@@ -34,7 +33,6 @@ class Setup(NamedTuple):
     ids: int = 0  # the seed of write ids and actors, which break ties
     fallback: bool = False  # there is a fourth node, which is not a replica
     regions: int = 0  # each has three replicas, which are numbered after those of the one before; 0: there are none
-    format4: bool = False  # the cluster has that data format, whose rules let crossed writes be lost
     item: bool = False
     atomic: bool = False
     past: bool = False  # the key was already deleted more often than it can remember
@@ -58,9 +56,9 @@ class Setup(NamedTuple):
         return REPLICAS * max(1, self.regions)
 
     @property
-    def shape(self) -> tuple[int, int, int]:
-        """The number of nodes, the data format and the regions. Trials with the same shape can share a cluster."""
-        return self.nodes, RANKS_FORMAT if self.format4 else NEWEST_FORMAT, self.regions
+    def shape(self) -> tuple[int, int]:
+        """The numbers of nodes and of regions. Trials with the same shape can share a cluster."""
+        return self.nodes, self.regions
 
     def region_of(self, via: tuple[int, ...]) -> int:
         """Return the region of a client whose ring begins with these nodes."""
@@ -154,8 +152,8 @@ def _parse_setup(word: str) -> Setup:
     if head != "key":
         raise ValueError("a schedule begins with the word key")
     setup = Setup(**_parse_options(options, Setup._field_defaults))
-    if setup.regions not in (0, 2, 3) or (setup.regions and (setup.fallback or setup.format4)):
-        raise ValueError("regions must be 2 or 3, and excludes fallback and format4")
+    if setup.regions not in (0, 2, 3) or (setup.regions and setup.fallback):
+        raise ValueError("regions must be 2 or 3, and excludes fallback")
     if setup.skew == Setup().skew:
         setup = setup._replace(skew=(0,) * max(setup.nodes, len(setup.skew)))
     if len(setup.skew) < setup.nodes:

@@ -69,7 +69,7 @@ class Tally:
 def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collection[str] = (), regions: int = 0) -> Tally:
     """Run one batch of seeds."""
     tally, began_s = Tally(schedules=len(seeds)), time.process_time()
-    rigs: dict[tuple[int, int, int], Rig] = {}
+    rigs: dict[tuple[int, int], Rig] = {}
     reached: set[str] = set()
     with watching(reached), injected(bugs):
         for seed in seeds:

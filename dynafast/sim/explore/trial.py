@@ -8,7 +8,6 @@ from dynafast._ext.client.messages import hello
 from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import frame
 from dynafast._ext.keys import item_key
-from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.checks.history import ViolationError
@@ -18,7 +17,7 @@ from dynafast.sim.explore.cluster import Cluster
 from dynafast.sim.explore.history import History
 from dynafast.sim.explore.laws import broken_law
 from dynafast.sim.explore.narrator import Narrator
-from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, in_format_4, judge, judge_updates
+from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, judge, judge_updates
 from dynafast.sim.explore.schedule import (
     AHEAD_MS,
     LAST_LWW_READER,
@@ -48,8 +47,8 @@ STALE_READS = 30  # more than a schedule has otherwise
 class Rig:
     """A cluster and its clients. Trials can follow each other on one rig, since each has a key of its own."""
 
-    def __init__(self, nodes: int, data_format: int = NEWEST_FORMAT, regions: int = 0) -> None:
-        self.cluster = Cluster(nodes, data_format, regions)
+    def __init__(self, nodes: int, regions: int = 0) -> None:
+        self.cluster = Cluster(nodes, regions)
         self.keys = (b"key-%d" % number for number in count())
         self.past_writers = [self.cluster.connect("Y", node, discard) for node in range(REPLICAS)]
         for writer in self.past_writers:
@@ -87,7 +86,6 @@ class Trial:
         self._steps: list[Step] = []
         self._step_ns = max(1, setup.step_us) * US
         self._steps_left = STEPS_MAX
-        self._bypasses_home = False
         self.cluster.prepare(setup)
         self._narrator, self._log = Narrator(self._scene, self.object_key), log
 
@@ -124,9 +122,8 @@ class Trial:
                 self._log(format_exc())
             return [Finding("core-raises", repr(error))]
         self.is_sound = True
-        of_updates = None if self.cluster.is_disturbed or self._bypasses_home else judge_updates(self.history)
-        findings = [finding for finding in (judge(self.history), of_updates, self._check_laws()) if finding is not None]
-        return [in_format_4(self.history, finding) for finding in findings] if self.setup.format4 else findings
+        of_updates = None if self.cluster.is_disturbed else judge_updates(self.history)
+        return [finding for finding in (judge(self.history), of_updates, self._check_laws()) if finding is not None]
 
     def idle_step(self) -> str:
         """Return the step that waits for the next timer, for when no message is in flight."""
@@ -177,7 +174,6 @@ class Trial:
 
     def _begin(self, begin: Begin) -> None:
         self._begun.add(begin.client)
-        self._bypasses_home |= self.setup.format4 and bool(begin.via)  # only later formats relay updates there
         if begin.ahead:
             self.history.rank_error_ns = AHEAD_MS * MS
         if begin.kind in REDIS_KINDS:

@@ -9,7 +9,7 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
-from dynafast.limits import ITEMS_FORMAT, RANKS_FORMAT
+from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import Status, partition_at
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.checks.clocks import ClockWatch
@@ -98,7 +98,7 @@ class SimulatedCluster:
         self.procedures: list[Iterator[int]] = []  # series of such changes that an operator has yet to finish
         self.corrupt_keys: set[bytes] = set()  # keys of records that were corrupted on some disk
         self.faulty = False  # whether faults may strike
-        self.format = options.format  # the one that clients may rely on
+        self.format = NEWEST_FORMAT
         self.is_lull = False  # whether clients and faults pause
         self.ops = 0
         self.outcomes: Counter[str] = Counter()
@@ -249,7 +249,7 @@ class SimulatedCluster:
             if data := host.disk.present(object_key):
                 seats = host.node.cluster.local_view.own[self.partition(history.key)]
                 is_replica = bool(seats) and host.region == history.region
-                history.stored(record_of(data), host.name, time, keeps_ranks=is_replica and self.format > RANKS_FORMAT)
+                history.stored(record_of(data), host.name, time, keeps_ranks=is_replica)
         if host.node.cluster.own.status is Status.LEAVING:  # it hands its hints to other nodes
             self.seats.move(self.partition(history.key))
         if history.losses.events and (shared := self._shared_by_seats(history.key)):
@@ -329,10 +329,9 @@ class SimulatedCluster:
         """Return the history of the atomic key that clients use now."""
         if not self.atomics or len(self.atomics[-1].operations) >= OPERATIONS_MAX:
             number = len(self.atomics)
-            has_items = self.format >= ITEMS_FORMAT
-            key = key_of(b"atomic", number, item=has_items and number % 4 != 1 and self.options.habits.items > 0)
+            key = key_of(b"atomic", number, item=number % 4 != 1 and self.options.habits.items > 0)
             history = AtomicHistory(key, self.clocks, counts=number % 4 == 2)
-            if has_items and number % 4 == 1:
+            if number % 4 == 1:
                 history.collection = self.world.random(f"collection/{number}").choice(list(COMMANDS))
             self.atomics.append(history)
             self.guarded[key] = None

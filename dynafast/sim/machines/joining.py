@@ -5,7 +5,7 @@ from functools import partial
 
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
-from dynafast.core.membership.join import asking, enter, response_in
+from dynafast.core.membership.join import asking, enter, greeting, response_in
 from dynafast.errors import RefusedError
 from dynafast.shell.joining import TRY_NS, Seeds
 from dynafast.sim.machines.host import Host
@@ -31,7 +31,9 @@ class Joiner(Owner):
         self._done = done
         self._try = 0  # the number of the present try; it rises again when that is over
         self._entry = host.first_entry()
-        self._request = asking(self._entry, replace=replace, replace_host=replace_host, wishes={})
+        self._request = greeting(self._entry) + asking(
+            self._entry, replace=replace, replace_host=replace_host, wishes={}
+        )
         self._ask_next()
 
     def _ask_next(self) -> None:

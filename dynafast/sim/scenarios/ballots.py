@@ -341,17 +341,6 @@ def read_for_update_after_a_prepare(cluster: ScenarioCluster) -> None:
     cluster.expect(shown[0][0] == Op.OK and shown[0][2][0] == b"1", f"the read shows the change: {shown[0]}")
 
 
-def read_for_update_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
-    """A replica does not list GET_FOR_UPDATE in its HELLO. A node relays a plain read to it, which stores nothing."""
-    cluster.use_two_phases()
-    earlier, relay = cluster.holders(KEY)[0], cluster.others(KEY)[0]
-    relay.node.cluster.peer_ops[earlier.id] -= {Op.GET_FOR_UPDATE}
-    _get_for_update(cluster, relay)
-    cluster.expect(
-        earlier.node.cluster.replica.read(OBJECT_KEY) is None, "an earlier release is sent only what it knows"
-    )
-
-
 def promise_without_a_change(cluster: ScenarioCluster) -> None:
     """No change follows a relayed read for update of an absent key. Its promise is collected."""
     cluster.use_two_phases()

@@ -9,6 +9,7 @@ from itertools import count, product
 from typing import Any, ClassVar, Self, TypeVar
 
 from dynafast.client.calls.misses import Miss, miss_in
+from dynafast.core.background.agenda import NEVER_NS
 from dynafast.protocol import Op
 from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
@@ -168,10 +169,9 @@ class ScenarioCluster:
         return self.ask(host, Op.CHANGE, key, action, argument, id, options)
 
     def use_two_phases(self) -> None:
-        """Let all nodes take each other for a release without PROPOSE, until they connect again."""
+        """Let each node agree on changes in two phases until it restarts, as it does while its disk is slow."""
         for host in self.hosts:
-            for peer in host.node.cluster.view.peers:
-                peer.knows_propose = False
+            host.node.coordinator.two_phases_until_ns = NEVER_NS
 
     def _served(self, host: Host, op: Op, key: bytes, *fields: Any) -> list[Any]:
         answer = self.ask(host, op, key, *fields)

@@ -5,7 +5,7 @@ what is down.
 """
 
 from itertools import count, islice, pairwise, product
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from xxhash import xxh3_64_intdigest
 
@@ -13,7 +13,7 @@ from dynafast._ext.keys import item_key, position_of
 from dynafast.core.gc.sweep import Sweep
 from dynafast.core.node import BUILD_COUNT
 from dynafast.core.repair.trees import Checkpoints, Scrub
-from dynafast.protocol import Op, partition_at
+from dynafast.protocol import partition_at
 from dynafast.shell.tick_schedule import TICK_NS
 from dynafast.sim.checks.derived import LEAVES
 from dynafast.sim.checks.history import NOTHING
@@ -329,19 +329,3 @@ def digests_of_a_dropped_partition(cluster: DigestCluster) -> None:
     """A node joins, and the old owners drop partitions whose digests they know."""
     cluster.fill(40)
     cluster.grow()
-
-
-def overwrite_beside_an_earlier_release(cluster: DigestCluster) -> None:
-    """One replica does not list REPLACE in its HELLO, and is sent none."""
-    coordinator, earlier, _ = cluster.holders(KEY)
-    earlier.restart()
-    hello = earlier.node._links.hello
-
-    def without_replace(*given: Any) -> dict[str, object]:
-        return hello(*given) | {"ops": [op.value for op in Op if op is not Op.REPLACE]}
-
-    vars(earlier.node._links)["hello"] = without_replace
-    cluster.settle()
-    cluster.put(coordinator, KEY, b"second", cluster.put(coordinator, KEY, b"first", w=3), w=3)
-    digests = earlier.node.cluster.replica.hot.digests
-    cluster.expect(digests.hits + digests.misses == 0, "an earlier release is sent only what it knows")

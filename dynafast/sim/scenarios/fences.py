@@ -404,16 +404,6 @@ def tombstone_goes_in_time(cluster: ScenarioCluster) -> None:
 # ---- collection by key
 
 
-@shaped(nodes=3)
-def tombstone_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
-    """One member knows no barriers, so `KeyCollection` collects the tombstone."""
-    deletion = _Deletion(cluster)
-    for op in (Op.GC_FENCE, Op.GC_BARRIER):
-        del deletion.last.node.runner._handlers[op]
-        deletion.leader.node.cluster.peer_ops[deletion.last.id] -= {op}
-    cluster.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
-
-
 @shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
 def deleted_again_before_its_round(cluster: ScenarioCluster) -> None:
     """A record changes while it waits for `KeyCollection`. The new tombstone must rest for its own minute."""

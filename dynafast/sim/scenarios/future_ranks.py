@@ -195,7 +195,7 @@ def restore_over_a_future_rank(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3)
 def restore_over_a_future_rank_without_pages(cluster: ScenarioCluster) -> None:
-    """The scenario ``restore-over-a-future-rank``, with a cluster that knows only APPLY."""
+    """The scenario ``restore-over-a-future-rank``, with states that go by APPLY."""
     for host in cluster.hosts:
-        del host.node.runner._handlers[Op.APPLY_PAGE]
+        host.leave_pages()
     restore_over_a_future_rank(cluster)

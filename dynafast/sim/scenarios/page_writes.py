@@ -133,15 +133,15 @@ def page_with_a_collected_version(pair: Pair) -> None:
 
 
 def failback_without_pages(pair: Pair) -> None:
-    """The scenario ``failback``, with a standby that knows only APPLY."""
+    """The scenario ``failback``, with states that go by APPLY."""
     standby.failback(pair.without_pages())
 
 
 def request_arrives_again_without_pages(pair: Pair) -> None:
-    """The scenario ``request-arrives-again``, with a standby that knows only APPLY."""
+    """The scenario ``request-arrives-again``, with states that go by APPLY."""
     standby.request_arrives_again(pair.without_pages())
 
 
 def restore_arrives_again_without_pages(pair: Pair) -> None:
-    """The scenario ``restore-arrives-again``, with a cluster that knows only APPLY."""
+    """The scenario ``restore-arrives-again``, with states that go by APPLY."""
     standby.restore_arrives_again(pair.without_pages())

@@ -291,21 +291,6 @@ def last_host_of_a_region_leaves_with_hints(cluster: ScenarioCluster) -> None:
     expect_outcome(cluster, b"ada")
 
 
-@shaped(nodes=1, regions=2, distance_ms=DISTANCE_MS)
-def region_with_one_host_is_upgraded(cluster: ScenarioCluster) -> None:
-    """While a member runs release 0.4.0, the west's only host has all its seats, and no node waits for one of them."""
-    east = [cluster.hosts[0], *_join(cluster, "east", 2)]
-    cluster.rest()
-    [first] = _join(cluster, "west", 1)
-    cluster.rest()
-    for are_earlier, count in ((True, 3), (False, 2)):
-        for host in cluster.hosts:
-            host.node.cluster.hear_rules(east[0].id, are_earlier=are_earlier)
-        cluster.wait(10)
-        counts = {seats.bit_count() for seats in first.node.cluster.view.own}
-        cluster.expect(counts == {count}, f"the west's host has {count} seats of each partition, not {counts}")
-
-
 @shaped(nodes=4, regions=2, replicas=2, distance_ms=DISTANCE_MS)
 def new_host_streams_from_its_region(cluster: ScenarioCluster) -> None:
     """A host joins the east, and another replaces one there. The west sends them no records."""

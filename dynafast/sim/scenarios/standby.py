@@ -101,9 +101,9 @@ class Pair(FeedCluster):
         host.node.cluster.replica.merge(self.stored(key), Record([(7, 2, time)], [(7, 2, time, bytes(16), b"stray")]))
 
     def without_pages(self) -> "Pair":
-        """Let the nodes of the target refuse APPLY_PAGE, as an earlier release does."""
+        """Let the nodes of the target leave the states of each page to APPLY."""
         for host in self.target.hosts:
-            del host.node.runner._handlers[Op.APPLY_PAGE]
+            host.leave_pages()
         return self
 
     def write_beside_a_stale_replica(self) -> None:

@@ -174,15 +174,6 @@ def renewal_lost_after_the_opening(cluster: ScenarioCluster) -> None:
     lease.expect_one_outcome()
 
 
-@shaped(nodes=4)
-def rollback_before_the_opening(cluster: ScenarioCluster) -> None:
-    """A member turns out to lack barriers while a value is queued. A collection by key must not take that value."""
-    lease, [other] = _Lease(cluster), cluster.others(KEY)
-    cluster.as_soon_as(lambda: len(lease.leader.node.runner.component(PageCollection).queue), "it is queued")
-    lease.leader.node.cluster.peer_ops[other.id] -= {Op.GC_FENCE, Op.GC_BARRIER}
-    lease.expect_tombstone(lease.replicas, 12)
-
-
 # ---- times that go back
 
 
@@ -286,18 +277,6 @@ def value_beside_a_full_disk(cluster: ScenarioCluster) -> None:
     lease = _Lease(cluster, wait_s=0)
     full.disk.full = True
     lease.expect_tombstone(lease.replicas, 2)
-
-
-@shaped(nodes=3)
-def value_beside_an_earlier_release(cluster: ScenarioCluster) -> None:
-    """A member has no watermark. So an agreement ends the value, and the earlier barrier collects the tombstone."""
-    leader, _, last = cluster.holders(KEY)
-    for op in (Op.GC_BARRIER, Op.GC_PASSED):
-        del last.node.runner._handlers[op]
-        leader.node.cluster.peer_ops[last.id] -= {op}
-    lease = _Lease(cluster)
-    lease.expect_tombstone(lease.replicas, 2)
-    cluster.until(lambda: not lease.holders(), "the tombstone is collected")
 
 
 @shaped(nodes=3)

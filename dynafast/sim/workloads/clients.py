@@ -15,7 +15,6 @@ from dynafast.client.calls.items import Items
 from dynafast.client.calls.scan import Segment
 from dynafast.client.results import GetResult, PutResult, Receipt, Version
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
-from dynafast.limits import ITEMS_FORMAT, RANKS_FORMAT
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses, invariants, judge
@@ -173,16 +172,8 @@ class Client(Program):
                 yield from self._visit_atomic(atomic) if read is None else self._read_atomic_range(read)
             else:
                 history = self._keys[self._next_key()]
-                if not self._suits_format(history):
-                    continue
                 read = self._range_around(history.key)
                 yield from self._visit(history) if read is None else self._read_range(read)
-
-    def _suits_format(self, history: KeyHistory) -> bool:
-        """Whether the cluster's data format supports the way in which clients use a key."""
-        if history.kind is Kind.NEWEST:
-            return self._sim.format >= RANKS_FORMAT
-        return self._sim.format >= ITEMS_FORMAT or not item_start(history.key)
 
     def _range_around(self, key: bytes) -> RangeRead | None:
         """Return a range to read in the place of a visit to *key*, or None."""
@@ -205,7 +196,7 @@ class Client(Program):
             else:
                 yield from self._get(history)
             return
-        if kind is Kind.SESSION and self._sim.format >= RANKS_FORMAT and rng.random() < 0.8:
+        if kind is Kind.SESSION and rng.random() < 0.8:
             yield from self._visit_session(history)
             return
         if kind in (Kind.BLIND, Kind.SESSION) and rng.random() < 0.5:
@@ -491,7 +482,6 @@ class Client(Program):
         """Report a write once the library has drawn its id: from now on it may take effect."""
         begin, self.beginning = self.beginning, None
         if begin is not None and (write := begin(id, client=self.name)) is not None:
-            write.before_format_5 = self._sim.format <= RANKS_FORMAT
             self._write, self._expiring = write, write if write.ttl_ns else None
 
     def sending(self, request: Request, address: str) -> None:

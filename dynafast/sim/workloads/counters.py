@@ -15,7 +15,6 @@ from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.reading import survey
 from dynafast.client.counters.requests import CounterSteps, Options, View, prepare, put
 from dynafast.errors import DynafastError, WriteUncertainError
-from dynafast.limits import ITEMS_FORMAT
 from dynafast.sim.checks.counters import CounterHistory
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.clock_faults import reset_clock
@@ -204,8 +203,6 @@ class CounterUsers:
     def _call(self, program: Counting, rng: Random) -> Script[None]:
         sim, history = self._sim, rng.choices(self._histories, [3, 2, 1])[0]
         options: Options = {"degrade": True} if rng.random() < sim.options.habits.degrade else {}
-        if sim.format < ITEMS_FORMAT:
-            return
         if rng.random() < 0.1:  # as if the process had ended, and another one had started
             program.core.counters = None
         chance = rng.random()

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from random import Random
 
-from dynafast.limits import NEWEST_FORMAT
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -45,7 +44,7 @@ class PipelineUsers:
         sim = self._sim
         while sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
-            if sim.format == NEWEST_FORMAT and not sim.is_lull:
+            if not sim.is_lull:
                 yield from self._send(b"%s-%d" % (name.encode(), sim.world.now), rng)
 
     def _send(self, key: bytes, rng: Random) -> Script[None]:

@@ -2,7 +2,6 @@
 
 from random import Random
 
-from dynafast.limits import NEWEST_FORMAT
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.invariants import merged_record
@@ -41,7 +40,7 @@ class RedisUsers:
         sim = self._sim
         while sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
-            if sim.format == NEWEST_FORMAT and not sim.is_lull:
+            if not sim.is_lull:
                 key = b"%s-%d" % (name.encode(), sim.world.now)
                 yield from rng.choice((self._set_and_delete, self._take_lease))(key, rng)
 

@@ -11,7 +11,7 @@ from dynafast.copies.pipeline import Meter
 from dynafast.copies.states import ATOMIC_ITEMS
 from dynafast.core.copies.standby import Standby
 from dynafast.errors import RefusedError
-from dynafast.limits import NEWEST_FORMAT, SEATS_MAX_COUNT
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import Period, state_of
@@ -33,7 +33,7 @@ KEY = b"of the standby"  # which no client of the source writes
 
 def second_cluster(first: Simulation, name: str, **options: Any) -> Simulation:
     """Start a cluster without clients beside *first*, with an id, machines and a network of its own."""
-    usual = replace(first.options, keys=0, clients=0, feed=None, workers=1, zones=1, format=NEWEST_FORMAT)
+    usual = replace(first.options, keys=0, clients=0, feed=None, workers=1, zones=1)
     usual = replace(usual, visitors=0, redis_users=0, counter_users=0, pipeline_users=0, client_distance_ms=0)
     usual.lease_users = 0
     usual = replace(usual, single_faults=(), aims=(), repairs=True)

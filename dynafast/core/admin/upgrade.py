@@ -1,0 +1,31 @@
+"""UPGRADE, which confirms that a rolling upgrade is complete. It changes nothing."""
+
+from dynafast import messages
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import Ops, RequestHandler
+from dynafast.errors import RefusedError
+
+
+class UpgradeCheck(RequestHandler):
+    """Tells an operator whether all members are up, and run this release."""
+
+    def ops(self) -> Ops:
+        """See `Component`."""
+        return messages.Upgrade.served_by(self._handle)
+
+    def _handle(self, connection: Connection, id: int, request: messages.Upgrade) -> None:
+        # Release 0.5.0 asks for the steps of its switch to format 5, and each of them is done already.
+        if request.for_all:
+            self._check_members()
+        request.reply(connection, id, {"stage": "enabled_5"})
+
+    def _check_members(self) -> None:
+        members = [self.cluster.peers[entry.id] for entry in self.cluster.members()]
+        problems = {
+            peer.name: "runs an earlier release: install the current one there"
+            for peer in self.cluster.outdated_members()
+        }
+        problems |= {peer.name: "is not responding" for peer in members if not (peer.me or peer.usable)}
+        if problems:
+            message = "; ".join(f"{name} {problem}" for name, problem in sorted(problems.items()))
+            raise RefusedError(message, code="unreachable")
