@@ -16,12 +16,17 @@ DEADLINE_S = 60.0
 
 
 class Crew:
-    """One ``serve --workers``: its process, and what it has said."""
+    """One ``serve --workers``, or without *workers* a plain node: its process, and what it has said."""
 
-    def __init__(self, folder: Path, *options: str, name: str = "crew", workers: int = 2) -> None:
+    def __init__(self, folder: Path, *options: str, name: str = "crew", workers: int | None = 2) -> None:
         self.folder, self.name = folder / name, name
         self._log_path = folder / f"{name}.log"
-        self.options = ["--name", name, "--workers", str(workers), "--listen", "127.0.0.1:0", *options]
+        self.command = COMMAND
+        self.options = ["--name", name, *options]
+        if "--listen" not in options:
+            self.options += ["--listen", "127.0.0.1:0"]
+        if workers is not None:
+            self.options += ["--workers", str(workers)]
         self.process: subprocess.Popen[bytes]
         self.addresses: list[str] = []
         self.resp: list[str] = []
@@ -30,7 +35,7 @@ class Crew:
     def launch(self) -> None:
         with self._log_path.open("ab") as log:
             self.process = subprocess.Popen(
-                [*COMMAND, "--data", str(self.folder), *self.options], stdout=subprocess.PIPE, stderr=log
+                [*self.command, "--data", str(self.folder), *self.options], stdout=subprocess.PIPE, stderr=log
             )
 
     def await_ready(self) -> None:

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from dynafast.testing import COMMAND
+
 # The releases that this one serves with, each with its commit, since a tag may not travel with the repository.
 RELEASES = {"0.5.0": "6ef522a0f6783a7b9517b7691a1880907b41b20f"}
 
@@ -27,6 +29,11 @@ BUILD_TIMEOUT_S = 1200
 def environment(folder: Path) -> dict[str, str]:
     """Return the variables with which Python takes dynafast from *folder*, wherever it is started."""
     return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1"}
+
+
+def command(folder: Path) -> tuple[str, ...]:
+    """Return the command that runs a node of the release in *folder*."""
+    return ("env", *(f"{name}={value}" for name, value in environment(folder).items()), *COMMAND)
 
 
 def _git(*words: str) -> "subprocess.CompletedProcess[bytes]":

@@ -1,21 +1,25 @@
 """Describes what programs can rely on: public Python names and signatures, command-line flags, and HTTP routes.
 
-Run as a script, it prints the description of whichever dynafast it imports. ``saved/README.md`` says how to add the
-snapshot of a release.
+Run as a script, it prints the part that the manual of the imported dynafast shows. ``saved/README.md`` says how to save
+that as the snapshot of a release.
 """
 
 import importlib
 import inspect
 import json
 import pkgutil
+import re
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import click
+from starlette.routing import compile_path
 
 import dynafast
 from dynafast.cli.main import Exit, cli
+from dynafast.web.app import make_app
 
 Surface = dict[str, dict[str, Any]]
 
@@ -26,7 +30,21 @@ SESSION_CLASSES = ("Sessions", "flask.SessionInterface", "starlette.SessionMiddl
 
 def describe() -> Surface:
     """Return the public surface: a few facts for each name, command, flag and route."""
-    return dict(sorted([*_python(), *_command("dynafast", cli), *_simulator(), *_exit_statuses(), *_routes()]))
+    return dict(sorted([*_python(), *_command("dynafast", cli), *_exit_statuses(), *_routes()]))
+
+
+def documented(surface: Surface, root: Path) -> Surface:
+    """Return the entries whose name occurs in the manual for users, in the checkout at *root*."""
+    pages = [root / "README.md", *(path for path in root.glob("docs/*/*.md") if path.parent.name != "internals")]
+    words = set(re.findall(r"[\w-]+", " ".join(page.read_text(encoding="utf-8") for page in pages)))
+
+    def is_shown(name: str) -> bool:
+        last = re.split(r"[ .]", name)[-1]
+        return (
+            last.removeprefix("Async") in words or last.startswith("__") or name.startswith(("route ", "exit status "))
+        )
+
+    return {name: facts for name, facts in surface.items() if is_shown(name)}
 
 
 def breaks(old: Surface, new: Surface) -> list[str]:
@@ -54,25 +72,18 @@ def _serves(fact: str, before: Any, after: Any) -> bool:
     return after == before
 
 
-def _exists(module: str) -> bool:
-    """Whether the imported dynafast has a module. `find_spec` would also find those of an editable install."""
-    return module in {found.name for found in pkgutil.iter_modules(dynafast.__path__, "dynafast.")}
-
-
 def _python() -> Iterator[tuple[str, dict[str, Any]]]:
     for name in dynafast.__all__:
         yield from _object(f"dynafast.{name}", getattr(dynafast, name))
-    for module in filter(_exists, MODULES):
+    for module in MODULES:
         for name, item in vars(importlib.import_module(module)).items():
             if not name.startswith("_") and getattr(item, "__module__", None) == module:
                 yield from _object(f"{module}.{name}", item)
-    if _exists("dynafast.sessions"):
-        for name in SESSION_CLASSES:
-            yield from _object(f"dynafast.sessions.{name}", pkgutil.resolve_name(f"dynafast.sessions.{name}"))
+    for name in SESSION_CLASSES:
+        yield from _object(f"dynafast.sessions.{name}", pkgutil.resolve_name(f"dynafast.sessions.{name}"))
     for kind in (dynafast.Client, dynafast.AsyncClient):
-        atomic = getattr(kind("127.0.0.1:1"), "atomic", None)  # a client connects at its first call only
-        if atomic is not None:
-            yield from _members(f"dynafast.{kind.__name__}.atomic", type(atomic))
+        atomic = kind("127.0.0.1:1").atomic  # a client connects at its first call only
+        yield from _members(f"dynafast.{kind.__name__}.atomic", type(atomic))
 
 
 def _object(name: str, item: Any) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -127,7 +138,7 @@ def _command(path: str, command: click.Command) -> Iterator[tuple[str, dict[str,
             facts: dict[str, Any] = {"takes a value": not (param.is_flag or param.count)}
             if param.multiple:
                 facts["repeatable"] = True
-            if isinstance(param.type, click.Choice):
+            if isinstance(param.type, click.Choice) and param.name != "scenario":  # those come and go with the code
                 facts["choices"] = list(param.type.choices)
             if param.envvar:
                 facts["variable"] = param.envvar
@@ -135,20 +146,10 @@ def _command(path: str, command: click.Command) -> Iterator[tuple[str, dict[str,
                 yield f"{path} {flag}", facts
     if isinstance(command, click.Group):
         context = click.Context(command)
-        listed = command.list_commands(context)
-        aliases = getattr(sys.modules["dynafast.cli.main"], "_ALIASES", {})  # older names, which help does not list
-        for name in [*listed, *(alias for alias, target in aliases.items() if target in listed)]:
+        for name in command.list_commands(context):
             _, found, _ = command.resolve_command(context, [name])
             assert found is not None
             yield from _command(f"{path} {name}", found)
-
-
-def _simulator() -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield the names that ``sim --break`` takes, which are no `click.Choice`."""
-    module = importlib.import_module("dynafast.cli.sim")
-    tables = [getattr(module, name, ()) for name in ("CANARIES", "BROKEN_RULES", "RULE_ALIASES")]
-    tables.append(getattr(module, "bugs", dict)())
-    yield "injected bugs", {"choices": sorted({name for table in tables for name in table})}
 
 
 def _exit_statuses() -> Iterator[tuple[str, dict[str, Any]]]:
@@ -157,12 +158,6 @@ def _exit_statuses() -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def _routes() -> Iterator[tuple[str, dict[str, Any]]]:
-    if not _exists("dynafast.web"):
-        return
-    from starlette.routing import compile_path
-
-    from dynafast.web.app import make_app
-
     routes: dict[str, set[str]] = {}
     for route in make_app(["127.0.0.1:1"], None, loopback=True).routes:
         _, path, _ = compile_path(route.path)  # without the converters of its parameters
@@ -172,5 +167,6 @@ def _routes() -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 if __name__ == "__main__":
-    lines = [f"{json.dumps(name)}: {json.dumps(facts)}" for name, facts in describe().items()]
+    checkout = Path(dynafast.__file__).parents[1]
+    lines = [f"{json.dumps(name)}: {json.dumps(facts)}" for name, facts in documented(describe(), checkout).items()]
     sys.stdout.write("{\n" + ",\n".join(lines) + "\n}\n")

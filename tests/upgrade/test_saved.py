@@ -88,18 +88,6 @@ def test_a_saved_data_directory_opens_whole_and_takes_saved_contexts(commit: Pat
         assert_has_tables(cluster, commit)
 
 
-def test_a_file_with_items_is_refused_whole_before_the_format_switch(tmp_path: Path) -> None:
-    with tarfile.open(SAVED / "94c77b2" / "data.tar.xz") as archive:
-        archive.extractall(tmp_path / "n1", filter="data")
-    rows = tmp_path / "rows.jsonl"
-    rows.write_text('{"key": "plain", "value": "1"}\n{"item_of": "cart", "item": "milk", "value": "2"}\n')
-    with Cluster(1, partitions=8, folder=tmp_path) as cluster, cluster.client() as client:
-        assert "line 2: items need the new data format" in run(cluster, "import", rows).stderr
-        assert not client.get(b"plain")
-        assert [run(cluster, "upgrade").returncode, run(cluster, "import", rows).returncode] == [0, 0]
-        assert client.sorted_map(b"cart")[b"milk"] == b"2"
-
-
 @pytest.mark.parametrize("export", sorted(SAVED.glob("*/export.*")), ids=lambda path: f"{path.parent.name}/{path.name}")
 def test_a_saved_export_imports_whole(export: Path) -> None:
     with Cluster(1, partitions=8) as cluster, cluster.client() as client:

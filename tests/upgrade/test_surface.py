@@ -1,31 +1,36 @@
-"""The public surface may only grow: all that an earlier commit offered to programs is still there."""
+"""All that the manual of the last release offered to programs is still there, apart from a few intended breaks."""
 
 import json
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.sources import ROOT
 from tests.upgrade.log_fields import log_fields, losses
+from tests.upgrade.releases import SAVED
 from tests.upgrade.surface import breaks, describe, signature_of
 
-SNAPSHOTS = sorted(Path(__file__).with_name("saved").glob("*/surface.json"))
-# A node refuses to start in the state that this event reported.
-IMPOSSIBLE_EVENTS = {"access.open"}
+LAST_RELEASE = SAVED / "0.5.0"
+
+# The names that have gone or changed on purpose. The changelog tells users of each what to do.
+INTENDED_BREAKS = {
+    # These spell out the keywords that they took as ``**options``.
+    "dynafast.TypedAtomic.lock",
+    "dynafast.AsyncTypedAtomic.lock",
+}
+
+# The states that these events reported cannot arise.
+IMPOSSIBLE_EVENTS = {"access.open", "format.changed"}
 
 
-@pytest.mark.parametrize("snapshot", SNAPSHOTS, ids=lambda path: path.parent.name)
-def test_names_signatures_flags_and_routes_are_kept(snapshot: Path) -> None:
-    assert breaks(json.loads(snapshot.read_text()), describe()) == []
+def test_names_signatures_flags_and_routes_are_kept() -> None:
+    saved = json.loads((LAST_RELEASE / "surface.json").read_text())
+    assert breaks({name: saved[name] for name in saved.keys() - INTENDED_BREAKS}, describe()) == []
 
 
 def test_log_events_keep_their_fields() -> None:
-    present = log_fields(ROOT)
-    saved = sorted(Path(__file__).with_name("saved").glob("*/log-fields.json"))
-    assert saved
-    for snapshot in saved:
-        assert set(losses(json.loads(snapshot.read_text()), present)) <= IMPOSSIBLE_EVENTS, snapshot.parent.name
+    saved = json.loads((LAST_RELEASE / "log-fields.json").read_text())
+    assert set(losses(saved, log_fields(ROOT))) == IMPOSSIBLE_EVENTS
 
 
 def test_a_lost_event_or_field_is_noticed() -> None:

@@ -86,15 +86,6 @@ def shop(client: dynafast.Client, turn: int) -> None:
     assert not client.get(session), f"{session!r} is back"
 
 
-def has_items(client: dynafast.Client) -> bool:
-    """Release 0.1 has none, and neither has a cluster that it has created."""
-    try:
-        client.sorted_map(b"cart").count()
-    except (AttributeError, dynafast.BadRequestError):
-        return False
-    return True
-
-
 def use_redis(client: "redis.Redis[bytes]", turn: int) -> None:
     key = OWN + b"redis/%d" % (turn % KEYS)
     deadline = time.monotonic() + REDIS_S
@@ -109,7 +100,7 @@ def use_redis(client: "redis.Redis[bytes]", turn: int) -> None:
     assert found == b"%d" % turn, f"{key!r} has {found!r}, not {turn}"
 
 
-def main(addresses: str, redis_addresses: str, *, updated: str = "updated", **tls: str) -> None:
+def main(addresses: str, redis_addresses: str, **tls: str) -> None:
     done: dict[str, int] = {}
     failures: list[str] = []
     over = threading.Event()
@@ -131,11 +122,9 @@ def main(addresses: str, redis_addresses: str, *, updated: str = "updated", **tl
     sentinel = Sentinel([(host, int(port)) for host, port in pairs], sentinel_kwargs=connecting)
     with dynafast.Client(addresses.split(","), timeout=10, resolver=merge, **tls) as client:
         near = sentinel.master_for("mymaster", db=1, **connecting)
-        threads = [threading.Thread(target=repeat, args=(act, client)) for act in (count, expire, scan)]
-        threads.append(threading.Thread(target=repeat, args=(update, client), kwargs={"key": updated.encode()}))
+        threads = [threading.Thread(target=repeat, args=(act, client)) for act in (count, expire, scan, shop)]
+        threads.append(threading.Thread(target=repeat, args=(update, client), kwargs={"key": b"updated"}))
         threads.append(threading.Thread(target=repeat, args=(use_redis, near)))
-        if has_items(client):
-            threads.append(threading.Thread(target=repeat, args=(shop, client)))
         for thread in threads:
             thread.start()
         print("working", flush=True)
@@ -148,7 +137,7 @@ def main(addresses: str, redis_addresses: str, *, updated: str = "updated", **tl
             if time.monotonic() > deadline:
                 failures.append(f"these values did not expire: {left}")
                 break
-    source = str(Path(dynafast.__file__).parents[1])  # development builds share one version
+    source = str(Path(dynafast.__file__).parents[1])
     print(json.dumps({"source": source, "done": done, "failures": failures, "unknown": unknown}))
 
 
