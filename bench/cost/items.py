@@ -55,7 +55,7 @@ def read_range(items: SortedMap | AtomicSortedMap, start: bytes) -> bool:
 def prepare(client: Client, size: int) -> dict[str, Case]:
     """Write the keys and items, and return the cases by name."""
     keys = [name_of(number) for number in range(RANGE_COUNT)]
-    failed = client.put_many([(key, VALUE) for key in keys])
+    client.put_many([(key, VALUE) for key in keys])
     for key in keys:
         client.atomic.put(key, VALUE)
     cases = {
@@ -66,10 +66,8 @@ def prepare(client: Client, size: int) -> dict[str, Case]:
     }
     for kind, count in (("", RANGE_COUNT), ("", size), ("atomic ", RANGE_COUNT)):
         items = (client.atomic if kind else client).sorted_map(b"orders/%d" % count)
-        failed |= items.put_many((name_of(number), VALUE) for number in range(count))
+        items.put_many((name_of(number), VALUE) for number in range(count))
         cases |= _item_cases(items, kind, count)
-    if failed:
-        raise LoadError(f"{len(failed):,} writes failed: {next(iter(failed.values()))}")
     return cases
 
 

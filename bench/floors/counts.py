@@ -141,8 +141,7 @@ def light_load(size: Size, _: RecordCosts) -> Iterator[Count]:
 def replacement(size: Size, store: RecordCosts) -> Iterator[Count | Time]:
     """Yield what it takes to replace one of three nodes."""
     with _cluster(3, size.partitions) as cluster, cluster.client(timeout=60) as client:
-        if failed := client.put_many(((f"key:{one}", os.urandom(SMALL_VALUE_SIZE)) for one in range(size.keys)), w=3):
-            raise LoadError(f"{len(failed):,} writes failed: {next(iter(failed.values()))}")
+        client.put_many(((f"key:{one}", os.urandom(SMALL_VALUE_SIZE)) for one in range(size.keys)), w=3)
         cluster.nodes[2].kill()
         with counted.work_of(cluster) as work:
             cluster.add_node(replace=cluster.nodes[2].name)

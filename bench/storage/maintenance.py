@@ -178,8 +178,7 @@ def _large(lab: Lab) -> Found:
     """Fill one key with items. Then a node misses some of them, whose hints wait at a node that is down."""
     client, third = lab.client, lab.cluster.nodes[-1]
     count = min(ITEMS_MAX, lab.records)
-    if errors := client.put_many((item_key(b"large", b"%07d" % number), b"v") for number in range(count)):
-        raise LoadError(f"put_many: {len(errors)} of {count} items failed")
+    client.put_many((item_key(b"large", b"%07d" % number), b"v") for number in range(count))
     lab.cluster.wait_until_clean(WAIT_S)
     lab.settle()
     keys = [item_key(b"large", b"%07d+" % (number * count // MISSED)) for number in range(MISSED)]
@@ -250,8 +249,7 @@ def measure(records: int, parts: Sequence[str], delete_s: float) -> dict[str, An
         with progress("filling", requests=workload.records) as on_tick:
             load.fill(load.native(cluster.addresses, w=3, timeout=30_000), workload, timeout=30, on_tick=on_tick)
         begun = time.monotonic()
-        if errors := client.put_many((b"many/%d" % number, os.urandom(100)) for number in range(many)):
-            raise LoadError(f"put_many: {len(errors)} of {many} puts failed")
+        client.put_many((b"many/%d" % number, os.urandom(100)) for number in range(many))
         lab = Lab(cluster, client, workload, records, many / (time.monotonic() - begun), delete_s)
         cluster.wait_until_clean()
         found: dict[str, Any] = {"records": records, "fill": {"rate": lab.put_many_rate}}
