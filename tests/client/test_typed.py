@@ -293,7 +293,7 @@ def test_a_type_checks_what_is_written_and_read(client: Client) -> None:
         (User, "Ada", "Expected `object`"),
         (Profile, ADA, "does not match the view's type"),
         (list[float], [float("nan")], "got `null`"),
-        (User, User("Ada", object()), "object has no JSON form"),
+        (User, User("Ada", object()), "has no JSON form.*object"),
     ):
         with pytest.raises(TypeError, match=message):
             client.typed("checked/", kind).put("k", value)

@@ -1,4 +1,4 @@
-"""Converts between typed values and JSON. msgspec does the work, and leaves pydantic's types to pydantic.
+"""Converts between typed values and JSON. msgspec does the work, and leaves to pydantic what only pydantic knows.
 
 Some JSON has several readings: as each model of a union, or by field names and by aliases. `_read_closest` chooses.
 """
@@ -8,17 +8,18 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache, partial
 from types import UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Union, get_args, get_origin
 
 import msgspec
 
+from dynafast.client.typed.generics import alias_value, field_type, is_alias
 from dynafast.client.typed.models import TYPES_MAX_COUNT, count_parts, is_pydantic
 
 Reader = Callable[[bytes], Any]
 MISFITS = (ValueError, msgspec.DecodeError)  # what a reader raises. In msgspec 0.19, the second is no ValueError
 
-_BY_NAME = msgspec.json.Encoder(enc_hook=lambda part: msgspec.Raw(_dump_pydantic(part, by_alias=False)))
-_BY_ALIAS = msgspec.json.Encoder(enc_hook=lambda part: msgspec.Raw(_dump_pydantic(part, by_alias=True)))
+_BY_NAME = msgspec.json.Encoder(enc_hook=lambda part: _dump_part(part, by_alias=False))
+_BY_ALIAS = msgspec.json.Encoder(enc_hook=lambda part: _dump_part(part, by_alias=True))
 
 
 def dump(value: Any, *, by_alias: bool = False) -> bytes:
@@ -50,11 +51,12 @@ def reader(kind: Any, *, lenient: bool = False) -> Reader:
     try:
         decoder = msgspec.json.Decoder(kind, dec_hook=lambda of, part: _read_pydantic(of, dump(part)))
     except TypeError:
-        if (composed := _composed_reader(kind, lenient=lenient)) is None:
+        if (composed := _composed_reader(kind, lenient=lenient)) is not None:
+            return composed
+        if _adapter(kind) is None:
             raise
-        return composed
-    info = msgspec.inspect.type_info(kind)
-    if isinstance(info, msgspec.inspect.CustomType) and not is_pydantic(info.cls):
+        return _pydantic_reader(kind)
+    if isinstance(msgspec.inspect.type_info(kind), msgspec.inspect.CustomType) and _adapter(kind) is None:
         raise TypeError(f"{kind!r} has no JSON form")
     return decoder.decode
 
@@ -75,29 +77,39 @@ def _composed_reader(kind: Any, *, lenient: bool) -> Reader | None:
     if origin is dict and arguments[1] is not msgspec.Raw:  # else msgspec has refused the type of the keys
         read, entries = reader(arguments[1], lenient=lenient), reader(origin[arguments[0], msgspec.Raw])
         return lambda data: {key: read(bytes(part)) for key, part in entries(data).items()}
-    if dataclasses.is_dataclass(kind):
+    if dataclasses.is_dataclass(origin or kind):
         return partial(_read_dataclass, kind, lenient=lenient)
-    if hasattr(kind, "__value__"):  # from a `type` statement
-        return reader(kind.__value__, lenient=lenient)
+    if is_alias(kind):
+        return lambda data: _alias_reader(kind, lenient=lenient)(data)
     return None
 
 
 @lru_cache(TYPES_MAX_COUNT)
 def _field_reader(kind: Any, name: str, *, lenient: bool) -> Reader:
     """It is made at the first read, since a dataclass may contain itself."""
-    return reader(get_type_hints(kind, include_extras=True)[name], lenient=lenient)
+    return reader(field_type(kind, name), lenient=lenient)
+
+
+@lru_cache(TYPES_MAX_COUNT)
+def _alias_reader(kind: Any, *, lenient: bool) -> Reader:
+    """It is made at the first read, since an alias may contain itself."""
+    try:
+        return reader(alias_value(kind), lenient=lenient)
+    except TypeError:  # only pydantic resolves a name in quotes there
+        return _pydantic_reader(kind)
 
 
 def _read_dataclass(kind: Any, data: bytes, *, lenient: bool) -> Any:
     parts = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
-    stored = [field for field in dataclasses.fields(kind) if field.name in parts]
+    model = get_origin(kind) or kind
+    stored = [field for field in dataclasses.fields(model) if field.name in parts]
 
     def read(name: str) -> Any:
         return _field_reader(kind, name, lenient=lenient)(bytes(parts[name]))
 
     arguments = {field.name: read(field.name) for field in stored if field.init}
     try:
-        value = kind(**arguments)
+        value = model(**arguments)
     except TypeError as error:  # a field is missing
         raise ValueError(str(error)) from error
     for name in [field.name for field in stored if not field.init and not _is_derived(value, field)]:
@@ -160,16 +172,36 @@ def _leaves(document: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ..
 
 @lru_cache(TYPES_MAX_COUNT)
 def _adapter(kind: Any) -> Any:
-    if not is_pydantic(kind):
-        raise TypeError(f"{kind.__name__} has no JSON form: pass a pair of functions, (encode, decode), as the codec")
-    from pydantic import TypeAdapter
+    """Return pydantic's adapter for a type; None if pydantic is not installed, or does not know the type."""
+    try:
+        from pydantic import PydanticUserError, TypeAdapter
+    except ImportError:
+        return None
+    try:
+        adapter = TypeAdapter(kind)
+    except PydanticUserError:
+        return None
+    # An adapter stays incomplete if a name is undefined. A model may complete itself later.
+    return adapter if adapter.pydantic_complete or is_pydantic(kind) else None
 
-    return TypeAdapter(kind)
+
+def _required_adapter(kind: Any) -> Any:
+    if (adapter := _adapter(kind)) is None:
+        name = getattr(kind, "__name__", kind)
+        raise TypeError(f"{name} has no JSON form: pass a pair of functions, (encode, decode), as the codec")
+    return adapter
 
 
 def _dump_pydantic(value: Any, *, by_alias: bool) -> bytes:
-    data: bytes = _adapter(value.__class__).dump_json(value, by_alias=by_alias, round_trip=True, warnings=False)
+    adapter = _required_adapter(value.__class__)
+    data: bytes = adapter.dump_json(value, by_alias=by_alias, round_trip=True, warnings=False)
     return data
+
+
+def _dump_part(part: Any, *, by_alias: bool) -> Any:
+    """Return a part that msgspec does not know as one that it does. Text stays text, since it may be a dict's key."""
+    data = _dump_pydantic(part, by_alias=by_alias)
+    return msgspec.json.decode(data) if data.startswith(b'"') else msgspec.Raw(data)
 
 
 def _read_pydantic(kind: Any, data: bytes) -> Any:
@@ -179,7 +211,7 @@ def _read_pydantic(kind: Any, data: bytes) -> Any:
 @lru_cache(TYPES_MAX_COUNT)
 def _pydantic_reader(kind: Any) -> Reader:
     """Accept both names and aliases. Pydantic prefers the alias, which is wrong if it is another field's name."""
-    adapter = _adapter(kind)
+    adapter = _required_adapter(kind)
     read = partial(adapter.validate_json, by_name=True)
     if _has_ambiguous_alias(adapter.core_schema):
         return partial(_read_closest, [partial(read, by_alias=False), read])

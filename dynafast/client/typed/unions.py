@@ -5,6 +5,7 @@ from functools import lru_cache
 from types import UnionType
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
 
+from dynafast.client.typed.generics import alias_value, is_alias
 from dynafast.client.typed.models import TYPES_MAX_COUNT, is_pydantic, json_keys
 
 
@@ -99,10 +100,12 @@ def _inner(kind: Any, *, into_models: bool) -> list[Any]:
         return kind
     if get_origin(kind) is Literal:
         return [type(value) for value in get_args(kind)]
+    if is_alias(kind):
+        return [alias_value(kind)]
     if arguments := get_args(kind):
         return [get_origin(kind), *arguments]
-    if not issubclass(type(kind), type):  # a `type` statement, a NewType, or pydantic's Field
-        return [getattr(kind, name) for name in ("__value__", "__supertype__", "metadata") if hasattr(kind, name)]
+    if not issubclass(type(kind), type):  # a NewType, or pydantic's Field
+        return [getattr(kind, name) for name in ("__supertype__", "metadata") if hasattr(kind, name)]
     if issubclass(kind, dict | tuple) or (into_models and json_keys(kind) is not None):  # as TypedDict and NamedTuple
         return list(_annotations(kind).values())
     return []
