@@ -21,6 +21,8 @@ import dynafast
 from dynafast.sessions.flask import SessionInterface
 from dynafast.sessions.starlette import SessionMiddleware
 
+PREFIX = "web-session/"  # Django's default
+OPTIONS = {"prefix": PREFIX, "login_keys": ["user"]}
 VIEWS = {}
 _numbers = count()
 
@@ -142,7 +144,7 @@ def django_site(**options):
 
 def flask_app(client, **options):
     app = flask.Flask(__name__)
-    app.session_interface = SessionInterface(client, **options)
+    app.session_interface = SessionInterface(client, **OPTIONS | options)
     app.get("/<int:number>")(lambda number: run_view(number, flask.session))
     app.add_url_rule("/plain", "plain", lambda: ({"shown": None}, flask.request.args.to_dict()))
     app.add_url_rule("/read", "read", lambda: ({"shown": flask.session.get("user")}, flask.request.args.to_dict()))
@@ -156,7 +158,7 @@ def flask_site(**options):
 
 
 def fastapi_app(client, **options):
-    return fastapi_app_with(SessionMiddleware, client=client, **options)
+    return fastapi_app_with(SessionMiddleware, client=client, **OPTIONS | options)
 
 
 def fastapi_app_with(middleware, **options):

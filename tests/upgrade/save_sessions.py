@@ -4,7 +4,20 @@ import json
 
 from dynafast.sessions import store
 from dynafast.testing import Cluster
-from tests.upgrade.web_server import SITES, web_server
+from tests.libraries.sites import PREFIX
+from tests.upgrade.web_server import DJANGO_USER, SITES, web_server
+
+
+def linked_ids(serve):
+    """Return the cookies from before and after a repeated login, for each thing that a test does with them."""
+    pairs = {}
+    for name in ("to use", "to log out with the old id", "to log out with the new id", "used"):
+        _, old = serve("django", {}, "login", DJANGO_USER)
+        _, new = serve("django", old, "login again", {"factor": "code"})
+        pairs[name] = [old, new]
+    serve("django", pairs["used"][1])
+    return pairs
+
 
 if __name__ == "__main__":
     store.LIFETIME = store.LIFETIME_MAX  # so that the saved sessions do not reach their deadline
@@ -26,6 +39,7 @@ if __name__ == "__main__":
             node.start()
         cluster.wait_until_up()
         cluster.wait_until_clean()
+        linked = linked_ids(serve)
         with cluster.client() as client:
-            stored = {key.decode(): found.value.hex() for key, found in client.items(store.PREFIX.encode())}
-    print(json.dumps({"browsers": browsers, "stored": stored}, indent=2))
+            stored = {key.decode(): found.value.hex() for key, found in client.items(PREFIX)}
+    print(json.dumps({"browsers": browsers, "linked": linked, "stored": stored}, indent=2))

@@ -12,6 +12,7 @@ import dynafast
 from tests.libraries import sites
 
 SITES = {"django": sites.django_site, "flask": sites.flask_site, "starlette": sites.fastapi_site}
+DJANGO_USER = {"_auth_user_id": "7"}
 
 
 @contextmanager
@@ -22,6 +23,8 @@ def web_server(addresses):
         def view(session):
             if action == "login" and framework == "django":
                 session.cycle_key()
+            elif action == "login again":
+                session["_auth_user_id"] = session["_auth_user_id"]
             elif action == "logout":
                 getattr(session, "flush", session.clear)()
             if values:
