@@ -40,7 +40,7 @@ def _calls_of(client: Client) -> dict[str, Call]:
     # A counter gets further lanes while it is added to, so the one that is read is another.
     single_lane = client.counter("likes")
     single_lane.add()
-    sessions = Sessions(client)
+    sessions = Sessions(client, prefix="web-session/")
     session = sessions.create(value, TTL_S)
     client.put("key", value, overwrite=True)
 

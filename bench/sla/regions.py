@@ -39,7 +39,8 @@ def visit(client: Client, user: str, latencies: Latencies) -> None:
         latencies[name].append(1000 * (time.perf_counter() - began))
         return result
 
-    sessions, cart = Sessions(client), client.typed("cart/", int).sorted_map(user, ttl=DAY_S, overwrite=True)
+    sessions = Sessions(client, prefix="web-session/")
+    cart = client.typed("cart/", int).sorted_map(user, ttl=DAY_S, overwrite=True)
     session = sessions.create(b"x" * 500, DAY_S)
     session = timed("session get", partial(sessions.load, session.id))
     session = timed("session put", partial(sessions.save, session, b"y" * 500, DAY_S))

@@ -23,9 +23,10 @@ class Cookies:
             return None
         return self._stand_in if original_id(self._stand_in) == (original_id(loaded.id) or loaded.id) else None
 
-    def changes(self, loaded: Session, saved: Session | None) -> dict[str, str | None]:
+    def changes(self, loaded: Session, saved: Session | None, *, cacheable: bool) -> dict[str, str | None]:
         """Return the cookies to set, or with None to delete. *saved* is the result of the request's write, if any."""
-        if saved is loaded:  # a renewal has yielded to a parallel change, which decides the cookie's expiry too
+        # A renewal that has yielded to a parallel change leaves the cookie's expiry to that change too.
+        if saved is loaded or (saved is None and cacheable):
             return {}
         changes: dict[str, str | None] = {}
         if saved is not None:

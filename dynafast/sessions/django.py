@@ -5,7 +5,9 @@ and under WSGI each async view has a loop of its own.
 """
 
 import atexit
+import re
 import secrets
+from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from pickle import PickleError
@@ -17,15 +19,20 @@ from django.contrib.sessions.backends.base import CreateError, SessionBase, Upda
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django.core import signing
 from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
-from django.core.signals import setting_changed
+from django.core.handlers.asgi import ASGIRequest
+from django.core.handlers.wsgi import WSGIRequest
+from django.core.signals import request_started, setting_changed
 
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, TooLargeError, UnavailableError
+from dynafast.sessions.identity import LOGOUT_PATH
 from dynafast.sessions.ids import ID_FORM, ID_SIZE
 from dynafast.sessions.rules import Session, SessionEndedError, State
-from dynafast.sessions.store import PREFIX, Sessions, lifetime_for
+from dynafast.sessions.store import Sessions, lifetime_for
 from dynafast.sessions.values import log_undecodable, logger
 
+# Django signs each session with the site's secret key, so sites that share this prefix do not accept each other's.
+PREFIX = "web-session/"
 _USER = "_auth_user_id"  # where django.contrib.auth keeps the login
 _GONE = (State.MISSING, State.ENDED)
 # What a backend raises for a value that it cannot decode or unpickle. An outage raises none of these.
@@ -203,13 +210,10 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         """End this session, or the one with the given key."""
         own_key = self._session_key or self._stored.id
         session_key = own_key if session_key is None else session_key
-        try:
-            stored = self._loaded(session_key)
-        except UnavailableError:  # fallbacks can take a marker, even where they cannot serve a read
-            stored = Session(session_key, State.UNKNOWN)
+        stored = self._to_end(session_key)
         is_flush = self._cleared and session_key == own_key  # Django's logout calls `clear`, and then this
         # A site that allows one session for each user deletes the old key after a login. That is no logout.
-        ended = self._sessions()._run(lambda rules: rules.end(stored, successors=is_flush, alone=not is_flush))
+        ended = self._sessions().end(stored, successors=is_flush)
         if session_key == own_key:
             self._stored = ended
         if is_flush:
@@ -240,6 +244,12 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
     def _loaded(self, session_key: str | None) -> Session:
         """Return the session as this request has seen it. Django's ``clear`` and ``flush`` do not load it."""
         return self._stored if self._stored.id == session_key else self._find(session_key)
+
+    def _to_end(self, session_key: str | None) -> Session:
+        """Do as `_loaded`, for a logout. Fallbacks can take a marker, even where they cannot serve a read."""
+        with suppress(UnavailableError):
+            return self._loaded(session_key)
+        return Session(session_key, State.UNKNOWN)
 
     def _find(self, session_key: str | None) -> Session:
         """Load a session from the cluster, or else move it there from the site's previous backend."""
@@ -309,6 +319,21 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
     def _encoded(self, *, no_load: bool = False) -> bytes:
         encoded: str = self.encode(self._get_session(no_load=no_load))
         return encoded.encode()
+
+
+def _end_hidden_session(*, environ: Any = None, scope: Any = None, **_signal: object) -> None:
+    """See `LOGOUT_PATH`. A session backend learns of a request only by this signal."""
+    path = scope["path"] if scope else (environ or {}).get("PATH_INFO", "")
+    if not re.search(getattr(settings, "DYNAFAST_SESSION_LOGOUT_PATH", LOGOUT_PATH), path):
+        return
+    request = ASGIRequest(scope, None) if scope else WSGIRequest(dict(environ))
+    cookie = request.COOKIES.get(settings.SESSION_COOKIE_NAME)
+    store = import_module(settings.SESSION_ENGINE).SessionStore(cookie)
+    if isinstance(store, SessionStore) and (found := store._to_end(cookie))._may_hide_a_login:
+        store._sessions().end(found)
+
+
+request_started.connect(_end_hidden_session)
 
 
 def _time_left(previous: SessionBase) -> float:

@@ -1,5 +1,6 @@
-"""Sessions for Flask: ``app.session_interface = SessionInterface(client)``."""
+"""Sessions for Flask: ``app.session_interface = SessionInterface(client, prefix=..., login_keys=...)``."""
 
+import re
 from collections.abc import Callable, Collection, Mapping
 from importlib import import_module
 from typing import Any
@@ -12,10 +13,10 @@ from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, DynafastError
 from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies
-from dynafast.sessions.identity import LOGIN_KEYS, LoginKey, checked_keys
+from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
 from dynafast.sessions.mapping import Serializer, SessionDict, UnreadableSession
 from dynafast.sessions.rules import SessionEndedError, State
-from dynafast.sessions.store import PREFIX, Seconds, Sessions, lifetime_for
+from dynafast.sessions.store import Seconds, Sessions, checked_prefix, lifetime_for
 
 _REMEMBER = "_remember"  # Flask-Login looks for this key after every request, which is no use of the session
 # A new true value under any of these keys gives the session more rights. Flask-Login keeps the user and the freshness
@@ -28,6 +29,7 @@ _SOCKET_LOGIN = "dynafast.socket_login"  # in the WSGI environment, which all ev
 class _Session(SessionDict, flask_sessions.SecureCookieSession):
     """Flask's class adds the attribute ``permanent``."""
 
+    _SETTINGS = frozenset({"_permanent"})
     cookies: Cookies
     _remembered = False
 
@@ -35,9 +37,6 @@ class _Session(SessionDict, flask_sessions.SecureCookieSession):
         if key != _REMEMBER:
             self.mark_accessed()
         return dict.__contains__(self, key)
-
-    def _has_data(self, values: Mapping[str, Any]) -> bool:
-        return bool(values.keys() - {"_permanent"})
 
     def on_logged_in(self) -> None:
         """Change the id, unless the request changes nothing. Some sites call ``login_user`` in every request."""
@@ -131,8 +130,10 @@ class SessionInterface(flask_sessions.SessionInterface):
 
     Args:
         client: a blocking client. It serves async views too, since Flask loads and saves sessions outside of them.
-        login_keys: the session gets a new id when the user under one of these keys changes. A tuple is a nested key.
-        prefix, lifetime: as for `Sessions`.
+        prefix, lifetime: as for `Sessions`. The prefix is required.
+        login_keys: required. The session gets a new id when a value under one of them changes. A tuple is a nested key.
+        logout_path: a regular expression. A request whose path has a match ends a session that an outage hides.
+        https_only: whether the cookie is ``Secure``. None: with ``SESSION_COOKIE_SECURE``, or if the request is HTTPS.
     """
 
     serializer: Serializer = flask_sessions.session_json_serializer
@@ -141,14 +142,26 @@ class SessionInterface(flask_sessions.SessionInterface):
         self,
         client: Client,
         *,
-        login_keys: Collection[LoginKey] = LOGIN_KEYS,
-        prefix: str = PREFIX,
+        prefix: str | None = None,
+        login_keys: Collection[LoginKey] | None = None,
+        logout_path: str = LOGOUT_PATH,
+        https_only: bool | None = None,
         lifetime: Seconds | None = None,
     ) -> None:
         if not isinstance(client, Client):
             raise ConfigError(f"Flask's sessions need a dynafast.Client, not {type(client).__name__}")
-        self._client, self._login_keys = client, checked_keys(login_keys)
-        self._prefix, self._lifetime = prefix, lifetime
+        self._client = client
+        self._prefix = checked_prefix(prefix)
+        self._login_keys = checked_keys(login_keys)
+        self._logout_path = re.compile(logout_path)
+        self._https_only = https_only
+        self._lifetime = lifetime
+
+    def get_cookie_secure(self, app: Flask) -> bool:
+        """See *https_only*. ``SESSION_COOKIE_SECURE`` cannot turn the flag off, since it is false by default."""
+        if self._https_only is not None:
+            return self._https_only
+        return super().get_cookie_secure(app) or (flask.has_request_context() and flask.request.is_secure)
 
     def open_session(self, app: Flask, request: Request) -> flask_sessions.SessionMixin:
         """Load the session that the request's cookie names."""
@@ -161,6 +174,8 @@ class SessionInterface(flask_sessions.SessionInterface):
             return _UnreadableSession(error)
         session = _Session(cookies.id, loaded, self.serializer, self._login_keys)
         session.cookies, session.new = cookies, loaded.state is not State.LIVE
+        if self._logout_path.search(request.path) and session._may_hide_a_login():
+            session.mark_logged_out()
         if loaded.state in (State.ENDED, State.REPLACED):
             request.environ.pop(_SOCKET_LOGIN, None)
         for key, value in request.environ.get(_SOCKET_LOGIN, {}).items():
@@ -187,8 +202,6 @@ class SessionInterface(flask_sessions.SessionInterface):
             environ = flask.request.environ
             environ[_SOCKET_LOGIN] = session.detach_login(environ.get(_SOCKET_LOGIN, ()))
         write = session.pending_write(app.permanent_session_lifetime, renew=renew, cacheable=cacheable)
-        if write is None and cacheable:
-            return
         try:
             saved = None if write is None else write(self._sessions(app))
         except DynafastError as error:
@@ -196,7 +209,7 @@ class SessionInterface(flask_sessions.SessionInterface):
                 raise
             return
         attributes = self._cookie_attributes(app)
-        for name, id in session.cookies.changes(session._loaded, saved).items():
+        for name, id in session.cookies.changes(session._loaded, saved, cacheable=cacheable).items():
             response.vary.add("Cookie")
             if id is None:
                 response.delete_cookie(name, **attributes)

@@ -1,11 +1,12 @@
 """The dictionary that Flask and Starlette give a view. They have no login of their own, so it has to notice one."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping, MutableMapping
-from typing import Any, Protocol
+from collections.abc import Callable, Collection, Mapping, MutableMapping
+from functools import partial
+from typing import Any, NoReturn, Protocol
 
 from dynafast.errors import DynafastError
-from dynafast.sessions.identity import Path, gains_flag, logins
-from dynafast.sessions.rules import Session, State
+from dynafast.sessions.identity import Path, logins
+from dynafast.sessions.rules import Session
 from dynafast.sessions.store import BaseSessions, Seconds
 from dynafast.sessions.values import log_undecodable
 
@@ -22,24 +23,18 @@ class Serializer(Protocol):
         """Return the value."""
 
 
-def _tracked(method: Callable[..., Any]) -> Any:
+def _tracked(method: Callable[..., Any], *, modifies: bool = False) -> Any:
     """Wrap a method of `dict`, so that calling it counts as a use of the session."""
 
     def tracked(self: "SessionDict", /, *given: Any, **named: Any) -> Any:
         self.mark_accessed()
+        self.modified |= modifies
         return method(self, *given, **named)
 
     return tracked
 
 
-def _modifying(method: Callable[..., Any]) -> Any:
-    """Wrap a method of `dict` that changes it."""
-
-    def modifying(self: "SessionDict", /, *given: Any, **named: Any) -> Any:
-        self.mark_modified()
-        return method(self, *given, **named)
-
-    return modifying
+_modifying = partial(_tracked, modifies=True)
 
 
 class SessionDict(dict[str, Any]):
@@ -50,6 +45,7 @@ class SessionDict(dict[str, Any]):
         used: the application has read or changed the session. Flask also sets *accessed* on behalf of extensions.
     """
 
+    _SETTINGS: frozenset[str] = frozenset()  # a session that has only these keys counts as empty
     accessed = modified = used = False
 
     __getitem__, get = _tracked(dict.__getitem__), _tracked(dict.get)
@@ -118,10 +114,12 @@ class SessionDict(dict[str, Any]):
         if self._is_logout(before, after):
             if after:
                 return lambda sessions: sessions.rotate(loaded, data, ttl, logout=True, anonymous=anonymous)
-            return (lambda sessions: sessions.end(loaded, successors=True)) if self._cookie else None
+            return (lambda sessions: sessions.end(loaded)) if self._cookie else None
         if self._is_login(before, after):
-            is_same_user = all(user[path] == who for path, who in logins(before, self._login_keys).items())
-            repeated = self._repeated_login and is_same_user and not self._regenerate
+            # A dictionary can change although its user stays the same, for example by a new token.
+            changed = [who for path, who in logins(before, self._login_keys).items() if user[path] != who]
+            repeated = all(isinstance(who, Mapping) for who in changed) if changed else self._repeated_login
+            repeated &= not self._regenerate
             return lambda sessions: sessions.rotate(loaded, data, ttl, anonymous=anonymous, repeated=repeated)
         if data != loaded.data and text != self._serializer.dumps(before):
             return lambda sessions: sessions.save(loaded, data, ttl, anonymous=anonymous)
@@ -133,17 +131,15 @@ class SessionDict(dict[str, Any]):
     def _is_logout(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
         if self._logged_out or (self._may_hide_a_login() and any(path[0] in self._popped for path in self._login_keys)):
             return True
-        if self._began_with_login() and self._has_data(before) and not self._has_data(after):
+        if self._began_with_login() and before.keys() - self._SETTINGS and after.keys() <= self._SETTINGS:
             return True
         return not logins(before, self._login_keys).keys() <= logins(after, self._login_keys).keys()
 
     def _is_login(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
-        if self._gains_rights(before, after) and (
-            before or after
-        ):  # with nothing to move, a new id would only lose a hidden session
+        # With nothing to move, a new id would only lose a hidden session.
+        if self._gains_rights(before, after) and (before or after):
             return True
-        keys = self._login_keys
-        return logins(before, keys) != logins(after, keys) or gains_flag(before, after, keys)
+        return logins(before, self._login_keys) != logins(after, self._login_keys)
 
     def _gains_rights(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
         """Whether the request may have raised the session's rights, whatever the login keys show.
@@ -157,11 +153,8 @@ class SessionDict(dict[str, Any]):
         save = self._loaded._save
         return save is not None and not save.anonymous and not self._loaded.in_doubt
 
-    def _has_data(self, values: Mapping[str, Any]) -> bool:
-        return bool(values)
-
     def _may_hide_a_login(self) -> bool:
-        return self._loaded._may_exist_unseen or self._loaded.state is State.REPLACED or self._undecodable
+        return self._loaded._may_hide_a_login or self._undecodable
 
     def _as_loaded(self) -> dict[str, Any]:
         if self._loaded.data is not None and not self._undecodable:
@@ -181,25 +174,7 @@ class UnreadableSession(MutableMapping[str, Any]):
     def __init__(self, error: DynafastError) -> None:
         self._error = error
 
-    def __getitem__(self, key: str) -> Any:
+    def _fail(self, *_given: object) -> NoReturn:
         raise self._error
 
-    def __setitem__(self, key: str, value: Any) -> None:
-        raise self._error
-
-    def __delitem__(self, key: str) -> None:
-        raise self._error
-
-    def __iter__(self) -> Iterator[str]:
-        raise self._error
-
-    def __len__(self) -> int:
-        raise self._error
-
-    def regenerate(self) -> None:
-        """Raise the error."""
-        raise self._error
-
-    def mark_modified(self) -> None:
-        """Raise the error."""
-        raise self._error
+    __getitem__ = __setitem__ = __delitem__ = __iter__ = __len__ = regenerate = mark_modified = _fail

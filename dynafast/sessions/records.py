@@ -54,25 +54,25 @@ class Records:
             yield from self._call.ring(None, at=None)
         return to_ms(self._core.time)
 
-    def sees_all_writes(self, key: bytes) -> Steps[bool]:
-        """Whether a read shows every acknowledged write. Only a miss tells, so this reads an unused key."""
-        try:
-            return _miss_of((yield from self._call.get(key + b"?"))) is Miss.PROVEN
-        except UnavailableError:
-            return False
-
-    def read(self, key: bytes) -> Steps[Record]:
-        """Read a key, and look harder if an outage may be hiding it."""
+    def peek(self, key: bytes) -> Steps[Record]:
+        """Read a key once, which is enough for one that is usually empty."""
         found = yield from self._call.get(key)
         if len(found.versions) > 1 and (yield from self._drop_lasting_losers(key, found)):
             found = yield from self._call.get(key)
-        if found:
-            return _resolved([found])
-        miss = _miss_of(found)
-        if miss is not Miss.HIDDEN:
-            return Record(miss=miss)
-        copies = yield from self._ask_each_replica(key)
-        return _resolved(copies) if copies else Record(miss=miss)
+        return _resolved([found]) if found else Record(miss=miss_in(found._flags()))
+
+    def try_peek(self, key: bytes) -> Steps[Record]:
+        """Do as `peek`, but count a key that cannot be read as hidden."""
+        with suppress(UnavailableError):
+            return (yield from self.peek(key))
+        return Record(miss=Miss.HIDDEN)
+
+    def read(self, key: bytes) -> Steps[Record]:
+        """Read a key, and look harder if an outage may be hiding it."""
+        record = yield from self.peek(key)
+        if record.miss is Miss.HIDDEN and (copies := (yield from self._ask_each_replica(key))):
+            return _resolved(copies)
+        return record
 
     def _ask_each_replica(self, key: bytes) -> Steps[list[GetResult]]:
         """Return what single replicas have. Two that have just come back form a quorum, but know no new session."""
@@ -153,10 +153,3 @@ def _resolved(reads: list[GetResult]) -> Record:
 
 def _last_expiry_ms(found: GetResult) -> int:
     return max((to_ms(version.end) for version in found.versions), default=0)
-
-
-def _miss_of(found: GetResult) -> Miss:
-    # Before data format 4, nodes set no flag for an outage.
-    if found.degraded or found.receipt.sloppy:
-        return Miss.HIDDEN
-    return miss_in(found._flags())

@@ -10,9 +10,10 @@ siblings, and the marker wins. Three rules keep it in place:
 
 A renewal touches the version that was loaded. Whatever replaces that version also replaces its renewals.
 
-A *repeated* login copies the session to a new id, and leaves the old id as it is, because the browser may never get
-the new one. The two sessions name each other's keys, and a load of either looks at the other. So the first use of the
-new id ends the old one, and a logout with either id ends both, even if an outage has hidden the link from the logout.
+A login can get further ids, as after a second factor. They all share one more marker, which every logout puts at the
+*login's key*. Once a login has a second id, each load reads that key too. That ends for an id that is still in use
+after `SHARED_MS`, when a read proves that there was no logout. After a *repeated* login, the old id stays valid until
+the new one is first used, because the browser may never get that.
 
 During an outage, a read can miss a session that exists. The visitor then keeps the cookie. If a page stores something
 meanwhile, such as a CSRF token, that goes to a *stand-in*: a new session that yields to the original once that is
@@ -35,23 +36,16 @@ from dynafast.client.calls import Call
 from dynafast.client.calls.misses import Miss
 from dynafast.errors import DynafastError, UnavailableError
 from dynafast.limits import SUSPICION_MAX_MS, TIMEOUT_MAX_MS
-from dynafast.sessions.ids import (
-    ID_SIZE,
-    STAND_IN_SECRET_SIZE,
-    dated_id,
-    is_dated_within,
-    is_id,
-    original_id,
-    stand_in_id,
-)
+from dynafast.sessions.ids import ID_SIZE, dated_id, is_dated_in, is_id, login_of, next_id, original_id, stand_in_id
 from dynafast.sessions.records import Record, Records, Steps
-from dynafast.sessions.values import Marker, Save, same_change, with_successors
+from dynafast.sessions.values import Marker, Save, same_change, sharing
 
 MARKER_MARGIN_MS = 3_600_000  # a marker outlives the saves by this much, which covers delays and clock errors
 REPLACED_MS = 10_000  # for so long after an id has changed, requests with the old one may still arrive
 ARRIVAL_MS = 10_000  # by then, a write has reached all regions, or the nodes have noticed an outage
 STAND_INS_MAX_COUNT = 3  # a stored stand-in that names its `Save.original` can itself have a stand-in
-SUCCESSORS_MAX_COUNT = 32  # that one logout ends
+SHARED_MS = 300_000  # by then, no request that has another id of the same login is still in flight
+LINKS_MAX_COUNT = 32  # keys that one logout follows
 LOGOUT = Marker(logout=True, replaced_ms=0)
 NOT_SAVED = "the session was not saved: another request has ended it, or changed its id"
 
@@ -110,9 +104,9 @@ class Session:
         return self.state is State.UNKNOWN or self._hidden is not None
 
     @property
-    def _may_exist_unseen(self) -> bool:
-        """Whether a logout has something to end although nothing was found, such as a renewal in another region."""
-        return self.in_doubt or self._record.miss is Miss.ELSEWHERE
+    def _may_hide_a_login(self) -> bool:
+        """Whether a logout has something to end although no login was found, such as a renewal in another region."""
+        return self.in_doubt or self._record.miss is Miss.ELSEWHERE or self.state is State.REPLACED
 
     @property
     def _save(self) -> Save | None:
@@ -131,6 +125,10 @@ class Rules:
         assert id is not None
         return (self._prefix + blake2b(id.encode(), digest_size=ID_SIZE).hexdigest()).encode()
 
+    def _login_key(self, id: str) -> bytes:
+        """Return the key of the marker that all ids of a login share. No cookie names it, since no id has a slash."""
+        return self.key(f"login/{login_of(id)}")
+
     # ---- reading
 
     def load(self, id: str | None, stand_ins: int = 0) -> Steps[Session]:
@@ -138,10 +136,10 @@ class Rules:
         if id is None or not is_id(id):
             return Session()
         session = yield from self._read(id)
+        if session._save is not None and session._save.shared:
+            session = yield from self._follow_login(id, session, session._save)
         if session._save is not None and session._save.predecessor is not None:
             session = yield from self._take_over(id, session, session._save)
-        if session._save is not None and session._save.successors:
-            session = yield from self._yield_to_successors(id, session, session._save)
         hidden = original_id(id) or (session._save.original if session._save else None)
         if hidden is None or isinstance(session._record.value, Marker) or stand_ins == STAND_INS_MAX_COUNT:
             return session
@@ -161,102 +159,97 @@ class Rules:
         if value is None:
             state = State.UNKNOWN if _may_turn_up(id, record.miss, now_ms) else State.MISSING
         else:
-            state = _state_after(value, now_ms)
+            state = self._state_after(value)
         return Session(id, state, _record=record)
+
+    def _state_after(self, marker: Marker) -> State:
+        return State.REPLACED if to_ms(self._core.time) < marker.replaced_ms + REPLACED_MS else State.ENDED
 
     def _marker(self, key: bytes) -> Steps[Marker | None]:
         """Return the marker of a key, to learn what other requests have done since this one loaded the session."""
         with suppress(UnavailableError):  # fallbacks can take a write even where they cannot serve a read
-            value = (yield from self._records.read(key)).value
-            if isinstance(value, Marker):
+            if isinstance(value := (yield from self._records.read(key)).value, Marker):
                 return value
         return None
 
-    def _is_replaced(self, id: str) -> Steps[bool]:
-        """Whether the browser may just have got a new cookie in the place of *id*. A plain logout gives it none."""
-        with suppress(UnavailableError):
-            return (yield from self._read(id)).state is State.REPLACED
-        return False
+    # ---- the ids of one login
 
-    # ---- the two ids of a repeated login
-
-    def _copy(self, key: bytes, record: Record, old: Save, data: bytes, ttl_ms: int) -> Steps[Session]:
-        """Start a successor of the session *old*, whose *record* was just read. That keeps its data and its expiry."""
-        now_ms = yield from self._records.now_ms()
-        save = Save(data, now_ms, now_ms, now_ms + self._lifetime_ms)
-        save = save._replace(predecessor=key, predecessor_deadline_ms=old.deadline_ms)
-        successor = yield from self._write(Session(self._new_id(now_ms, ttl_ms), State.LIVE), save, ttl_ms)
-        linked = with_successors(old, [self.key(successor.id), *old.successors])
-        written = yield from self._records.put(key, linked, record.context, max(1, record.expires_ms - now_ms))
-        if written is None or written.live > 1:
-            found = yield from self._marker(key)
-            if found is not None and found.logout:
-                raise SessionEndedError(NOT_SAVED)
-        return successor
+    def _follow_login(self, id: str, session: Session, save: Save) -> Steps[Session]:
+        """End a session if another id of its login was logged out. Stop asking once that can no longer happen."""
+        may_stop = save.predecessor is None and 0 < save.shared_until_ms < to_ms(self._core.time)
+        for key in save.shared:
+            found = yield from self._records.peek(key)
+            if isinstance(found.value, Marker):
+                return (yield from self._close(session, found.value._replace(shared=())))
+            may_stop &= found.miss is not Miss.HIDDEN
+        if may_stop:
+            with suppress(DynafastError):  # the next load tries again
+                return (yield from self._amend(id, session, sharing(save, [], 0), session._record.expires_ms))
+        return session
 
     def _take_over(self, id: str, session: Session, save: Save) -> Steps[Session]:
-        """At the first use of a new id, end the old one. If that was logged out, end this one instead.
+        """At the first use of a repeated login's id, end the old one. If a write fails, the next load tries again.
 
-        The link is dropped last. If a write fails, the page is served, and the next load tries again.
+        A logout by release 0.5.0 may have marked only the old id.
         """
         assert save.predecessor is not None
         old = yield from self._records.read(save.predecessor)
-        found, now_ms = old.value, to_ms(self._core.time)
-        try:
+        found = old.value
+        now_ms = to_ms(self._core.time)
+        with suppress(DynafastError):
             if not isinstance(found, Marker):
-                successors = {self.key(id), *(found.successors if found else ())}
-                marker = Marker(logout=False, replaced_ms=now_ms, successors=tuple(sorted(successors)), repeated=True)
+                shared = {self.key(id), *save.shared, *(found.shared if found else ())}
+                marker = Marker(logout=False, replaced_ms=now_ms, shared=tuple(sorted(shared)), repeated=True)
                 lasts_ms = max(0, save.predecessor_deadline_ms - now_ms) + MARKER_MARGIN_MS
-                yield from self._records.put(save.predecessor, marker, old.context, lasts_ms)
-                found = yield from self._marker(save.predecessor)
-            if found is not None and found.ends_both:
-                return (yield from self._close(id, session, LOGOUT))
-            if old.miss is Miss.HIDDEN:
-                return session
-            # The session now gets the part of its TTL that `_while_unused` has held back.
-            wanted_ms = save.saved_ms + save.ttl_ms
-            expires_ms = wanted_ms if wanted_ms > save.predecessor_deadline_ms else session._record.expires_ms
-            used = save._replace(predecessor=None, predecessor_deadline_ms=0)
-            yield from self._records.put(self.key(id), used, session._record.context, max(1, expires_ms - now_ms))
-        except DynafastError:
-            return session
-        return (yield from self._read(id))
-
-    def _yield_to_successors(self, id: str, session: Session, save: Save) -> Steps[Session]:
-        """End an old id if a new one has been used. An outage or an earlier release can have missed the link then."""
-        for key in save.successors:
-            with suppress(UnavailableError):
-                value = (yield from self._records.read(key)).value
-                if isinstance(value, Marker):
-                    marker = Marker(value.ends_both, value.replaced_ms, repeated=value.repeated)
-                    return (yield from self._close(id, session, marker))
-                if value is not None and (value.predecessor is None or value.successors):
-                    marker = Marker(logout=False, replaced_ms=to_ms(self._core.time), repeated=True)
-                    return (yield from self._close(id, session, marker))
+                written = yield from self._records.put(save.predecessor, marker, old.context, lasts_ms)
+                if written is not None and written.live > 1:
+                    found = yield from self._marker(save.predecessor)
+            if isinstance(found, Marker) and found.logout and not found.alone:
+                return (yield from self._close(session, LOGOUT))
+            if old.miss is not Miss.HIDDEN:
+                used = save._replace(predecessor=None, predecessor_deadline_ms=0, shared_until_ms=now_ms + SHARED_MS)
+                # That release also holds back a part of an unused id's TTL.
+                expires_ms = max(session._record.expires_ms, save.saved_ms + save.ttl_ms)
+                return (yield from self._amend(id, session, used, expires_ms))
         return session
 
-    def _close(self, id: str, session: Session, marker: Marker) -> Steps[Session]:
-        """End a session because of its other id. It counts as ended even if the marker cannot be stored now."""
+    def _amend(self, id: str, session: Session, save: Save, expires_ms: int) -> Steps[Session]:
+        """Store what a session knows of its login, with the same data."""
+        ttl_ms = max(1, expires_ms - to_ms(self._core.time))
+        written = yield from self._records.put(self.key(id), save, session._record.context, ttl_ms)
+        if written is None or written.live > 1:
+            return (yield from self._read(id))
+        return replace(session, _record=Record(save, written.context or session._record.context, expires_ms))
+
+    def _close(self, session: Session, marker: Marker) -> Steps[Session]:
+        """End a session because of another id. It counts as ended even if its own marker cannot be stored now."""
         with suppress(DynafastError):
             yield from self._mark(session, marker)
-            if (stored := (yield from self._read(id)))._save is None:
-                return stored
-        return Session(id, _state_after(marker, to_ms(self._core.time)), _record=Record(marker))
+        return Session(session.id, self._state_after(marker), _record=Record(marker))
+
+    def _continue_login(self, id: str, old: Save, data: bytes, ttl_ms: int, *, repeated: bool) -> Steps[Session]:
+        """Store *data* under the next id of the login that *id* has."""
+        key = self._login_key(id)
+        found = yield from self._records.try_peek(key)
+        if found.value is not None:
+            raise SessionEndedError(NOT_SAVED)
+        now_ms = yield from self._records.now_ms()
+        # The login's marker lasts for one lifetime, so an id that may be younger than the logout gets no new deadline.
+        deadline_ms = old.deadline_ms if found.miss is Miss.HIDDEN else now_ms + self._lifetime_ms
+        save = sharing(Save(data, now_ms, now_ms, deadline_ms), [key], now_ms + SHARED_MS)
+        if repeated:
+            save = save._replace(predecessor=self.key(id), predecessor_deadline_ms=old.deadline_ms)
+        new_id = next_id(id, self._core.random, now_ms + min(ttl_ms, ARRIVAL_MS))
+        return (yield from self._write(Session(new_id, State.LIVE), save, ttl_ms))
 
     # ---- saving
 
     def create(self, data: bytes, ttl_ms: int, *, id: str | None = None, anonymous: bool = False) -> Steps[Session]:
         """Start a session. Its first version ranks below every change, in case a given *id* is taken after all."""
         now_ms = yield from self._records.now_ms()
-        session = Session(id or self._new_id(now_ms, ttl_ms), State.LIVE)
         save = Save(data, 0 if id else now_ms, now_ms, now_ms + self._lifetime_ms, anonymous=anonymous)
-        return (yield from self._write(session, save, ttl_ms))
-
-    def _new_id(self, now_ms: int, ttl_ms: int) -> str:
-        secret = self._core.random.randbytes(ID_SIZE)
-        if self._core.region is None:
-            return secret.hex()
-        return dated_id(secret, now_ms + min(ttl_ms, ARRIVAL_MS))
+        id = id or dated_id(self._core.random, now_ms + min(ttl_ms, ARRIVAL_MS))
+        return (yield from self._write(Session(id, State.LIVE), save, ttl_ms))
 
     def save(
         self, session: Session, data: bytes, ttl_ms: int, *, renewal: bool = False, anonymous: bool = False
@@ -266,7 +259,7 @@ class Rules:
             raise SessionEndedError(NOT_SAVED)
         if session.state is State.UNKNOWN and session.id is not None:
             hidden = original_id(session.id) or session.id
-            id = stand_in_id(hidden, self._core.random.randbytes(STAND_IN_SECRET_SIZE))
+            id = stand_in_id(hidden, self._core.random)
             saved = replace((yield from self.create(data, ttl_ms, id=id, anonymous=anonymous)), _hidden=hidden)
         elif (loaded := session._save) is None:
             saved = yield from self.create(data, ttl_ms, anonymous=anonymous)
@@ -282,7 +275,9 @@ class Rules:
                 if data != loaded.data and not renewal:
                     save = save._replace(changed_ms=max(now_ms, save.changed_ms + 1))
                 saved = yield from self._write(session, save, ttl_ms)
-        if saved._hidden is not None and (yield from self._is_replaced(saved._hidden)):
+        # The browser may just have got a new cookie in the place of the original's. A plain logout gives it none.
+        marker = None if saved._hidden is None else (yield from self._marker(self.key(saved._hidden)))
+        if marker is not None and self._state_after(marker) is State.REPLACED:
             raise SessionEndedError(NOT_SAVED)
         return saved
 
@@ -290,17 +285,16 @@ class Rules:
         """Extend a session, unless another request has changed it, and so has set its expiry."""
         key, ttl_ms = self.key(session.id), _within_lifetime(ttl_ms, save)
         if ttl_ms <= 0:
-            return (yield from self.end(session, alone=True))
-        touch_ms = _while_unused(ttl_ms, save)
-        if not (yield from self._records.touch(key, session._record, touch_ms)):
+            return (yield from self.end(session, successors=False))
+        if not (yield from self._records.touch(key, session._record, ttl_ms)):
             current = yield from self._records.read(key)
             if current.miss in (Miss.PROVEN, Miss.ELSEWHERE) or isinstance(current.value, Marker):
                 raise SessionEndedError(NOT_SAVED)
             if current.value is None or not same_change(current.value, save):
                 return session
             session = replace(session, _record=current)
-            if not (yield from self._records.touch(key, current, touch_ms)):  # there are siblings to merge
-                save = save._replace(successors=current.value.successors)
+            if not (yield from self._records.touch(key, current, ttl_ms)):  # there are siblings to merge
+                save = sharing(save, [*current.value.shared], current.value.shared_until_ms)
                 return (yield from self._write(session, save, ttl_ms))
         return replace(session, idle_s=0.0)
 
@@ -308,21 +302,19 @@ class Rules:
         save = save._replace(ttl_ms=_within_lifetime(ttl_ms, save))
         key, context = self.key(session.id), session._record.context
         if save.ttl_ms <= 0:
-            return (yield from self.end(replace(session, _record=session._record._replace(value=save)), alone=True))
-        lasts_ms = _while_unused(save.ttl_ms, save)
-        written = yield from self._records.put(key, save, context, lasts_ms)
+            return (yield from self.end(replace(session, _record=Record(save, context)), successors=False))
+        written = yield from self._records.put(key, save, context, save.ttl_ms)
         if written is None or (written.live > 1 and (yield from self._marker(key))):
             raise SessionEndedError(NOT_SAVED)
-        record = Record(save, written.context or context, save.saved_ms + lasts_ms)
+        record = Record(save, written.context or context, save.saved_ms + save.ttl_ms)
         return replace(session, idle_s=0.0, _record=record)
 
     # ---- ending
 
-    def end(self, session: Session, *, successors: bool = False, alone: bool = False) -> Steps[Session]:
-        """Log out. With *alone*, a new id that a repeated login has made stays valid."""
-        yield from self._mark(session, LOGOUT._replace(alone=alone))
-        if successors:
-            yield from self._end_successors(session)
+    def end(self, session: Session, *, successors: bool = True) -> Steps[Session]:
+        """Log out. Without *successors*, the other ids of the login stay valid."""
+        end = self._log_out if successors else self._mark
+        yield from end(session, LOGOUT._replace(alone=not successors))
         return Session(session.id, State.ENDED)
 
     def rotate(
@@ -335,47 +327,60 @@ class Rules:
         anonymous: bool = False,
         repeated: bool = False,
     ) -> Steps[Session]:
-        """Start a session, and then end the old one. In that order, a refused write leaves the visitor the old one.
-
-        Some sites log their user in with every request. So after a *repeated* login, the old id lasts until the new one
-        is used. Requests that still have it then would log in to an empty session, whose cookie would replace the new
-        one. So they start no session.
-        """
+        """Start a session, and then end the old one. In that order, a refused write leaves the visitor the old one."""
+        # A site that logs in with every request would log in to an empty session here, and replace the new cookie.
         ended = session._record.value
         if session.state is State.REPLACED and isinstance(ended, Marker) and ended.repeated and not logout:
             raise SessionEndedError(NOT_SAVED)
-        if repeated and not (logout or anonymous or session.in_doubt) and session.state is State.LIVE:
-            record = session._record
-            with suppress(UnavailableError):
-                record = yield from self._records.read(self.key(session.id))
-            if isinstance(record.value, Save) and not record.value.anonymous:
-                return (yield from self._copy(self.key(session.id), record, record.value, data, ttl_ms))
-        successor = yield from self.create(data, ttl_ms, anonymous=anonymous)
-        marker = Marker(logout, to_ms(self._core.time), repeated=repeated)
-        if session._save is not None and not session._save.anonymous and not logout:
-            marker = marker._replace(successors=(self.key(successor.id),))
-        yield from self._mark(session, marker)
-        if logout:
-            yield from self._end_successors(session)
-        elif session.state is State.LIVE:
+        old = session._save
+        shared: tuple[bytes, ...] = ()
+        if session.id is None or old is None or old.anonymous or logout or session.in_doubt:
+            successor = yield from self.create(data, ttl_ms, anonymous=anonymous)
+        else:
+            successor = yield from self._continue_login(session.id, old, data, ttl_ms, repeated=repeated)
+            login_key = self._login_key(session.id)
+            shared = (login_key, self.key(successor.id))
+            if repeated:
+                old = sharing(old, [login_key, *old.shared], to_ms(self._core.time) + SHARED_MS)
+                if (yield from self._amend(session.id, session, old, session._record.expires_ms))._save is None:
+                    raise SessionEndedError(NOT_SAVED)
+                return successor
+        end = self._log_out if logout or session.in_doubt else self._mark
+        yield from end(session, Marker(logout, to_ms(self._core.time), shared, repeated))
+        if session.state is State.LIVE and not logout:
             found = yield from self._marker(self.key(session.id))
             if found is not None and found.logout:
                 raise SessionEndedError(NOT_SAVED)  # nobody learns the successor's id
         return successor
 
-    def _end_successors(self, session: Session) -> Steps[None]:
-        """Let a logout reach the ids to which parallel requests have moved the login.
+    def _log_out(self, session: Session, marker: Marker) -> Steps[None]:
+        """End all ids of a session's login, and of one that it may stand in for.
 
-        A logout and a change of id each put a marker and then read the key, so at least one of them sees the other.
+        The session's own marker comes last, so that a visitor can repeat a logout that has failed halfway.
         """
+        if session.id is None or session.state is State.ENDED:
+            return
+        has_login = session._save is not None and not session._save.anonymous
+        logins = [session.id] if has_login or session._may_hide_a_login else []
+        if session.in_doubt and (original := session._hidden or original_id(session.id)):
+            logins.append(original)
+        marked = [self._login_key(id) for id in logins]
+        left_ms = 0 if session._save is None else session._save.deadline_ms - (yield from self._records.now_ms())
+        ttl_ms = max(self._lifetime_ms, left_ms) + MARKER_MARGIN_MS
+        for key in marked:
+            yield from self._records.put(key, LOGOUT, None, ttl_ms)
+        yield from self._mark(session, marker)
+
+        # The ids that release 0.5.0 makes share no marker, so a logout also follows replaced ids to their successors.
+        # A change of id puts its marker and then looks for a logout. We do the reverse, so one sees the other.
         pending = [self.key(session.id)] if session.state in (State.LIVE, State.REPLACED) else []
-        left = SUCCESSORS_MAX_COUNT
         while pending:
-            marker = yield from self._marker(pending.pop())
-            for key in marker.successors[:left] if marker else ():
-                yield from self._records.put(key, LOGOUT, None, self._lifetime_ms + MARKER_MARGIN_MS)
-                pending.append(key)
-                left -= 1
+            found = yield from self._marker(pending.pop())
+            for key in found.shared if found else ():
+                if key not in marked and len(marked) < LINKS_MAX_COUNT:
+                    yield from self._records.put(key, LOGOUT, None, ttl_ms)
+                    marked.append(key)
+                    pending.append(key)
 
     def _mark(self, session: Session, marker: Marker) -> Steps[None]:
         """Put a marker, even where nothing was found: a save may be in flight, or beyond a partition."""
@@ -389,7 +394,7 @@ class Rules:
         if session.in_doubt:
             yield from self._mark(Session(session._hidden or original_id(session.id), State.UNKNOWN), marker)
         if session._save is not None:
-            marker = marker._replace(successors=(*marker.successors, *session._save.successors))
+            marker = marker._replace(shared=(*marker.shared, *session._save.shared))
         ttl_ms = max(0, (yield from self._revivable_ms(session))) + MARKER_MARGIN_MS
         yield from self._records.put(key, marker, session._record.context, ttl_ms)
 
@@ -401,7 +406,8 @@ class Rules:
         """
         if (save := session._save) is None:
             return 0 if session._record.miss is Miss.PROVEN else self._lifetime_ms
-        if save.anonymous and (yield from self._records.sees_all_writes(self.key(session.id))):
+        # Only a miss tells whether reads show every acknowledged write, so this reads an unused key.
+        if save.anonymous and (yield from self._records.try_peek(self.key(session.id) + b"?")).miss is Miss.PROVEN:
             return save.ttl_ms
         return save.deadline_ms - (yield from self._records.now_ms())
 
@@ -410,19 +416,8 @@ def _may_turn_up(id: str, miss: Miss | None, now_ms: int) -> bool:
     """Whether the visitor must keep the cookie of a session that was not found."""
     if miss is Miss.ELSEWHERE:
         # The node that has dated the id may be ahead of ours.
-        return is_dated_within(id, now_ms, ARRIVAL_MS + MAX_OFFSET_MS)
+        return is_dated_in(id, now_ms, ARRIVAL_MS + MAX_OFFSET_MS)
     return miss is Miss.HIDDEN
-
-
-def _state_after(marker: Marker, now_ms: int) -> State:
-    return State.REPLACED if now_ms < marker.replaced_ms + REPLACED_MS else State.ENDED
-
-
-def _while_unused(ttl_ms: int, save: Save) -> int:
-    """Shorten the TTL of an unused successor, so that it cannot outlive the marker of a logout with the old id."""
-    if save.predecessor is None:
-        return ttl_ms
-    return min(ttl_ms, max(1, save.predecessor_deadline_ms - save.saved_ms))
 
 
 def _idle_ms(save: Save, expires_ms: int, now_ms: int) -> int:

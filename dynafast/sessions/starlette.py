@@ -1,9 +1,10 @@
-"""Sessions for Starlette and FastAPI: ``app.add_middleware(SessionMiddleware, client=client)``."""
+"""Sessions for Starlette and FastAPI: ``app.add_middleware(SessionMiddleware, client=client, ...)``."""
 
 import json
+import re
 from collections.abc import Collection
 from datetime import timedelta
-from typing import Literal, cast
+from typing import Any, Literal, cast
 
 import anyio.to_thread
 from starlette.datastructures import MutableHeaders
@@ -16,10 +17,10 @@ from dynafast.client.blocking import Client
 from dynafast.errors import DynafastError
 from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies
-from dynafast.sessions.identity import LOGIN_KEYS, LoginKey, checked_keys
+from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
 from dynafast.sessions.mapping import Operation, SessionDict, UnreadableSession
 from dynafast.sessions.rules import Session, SessionEndedError
-from dynafast.sessions.store import PREFIX, AsyncSessions, Seconds, Sessions, lifetime_for
+from dynafast.sessions.store import AsyncSessions, Seconds, Sessions, lifetime_for
 
 MAX_AGE = timedelta(days=14)
 RENEW_AFTER = 0.01  # the share of its TTL after which a request renews a session that it has not changed
@@ -32,9 +33,11 @@ class SessionMiddleware:
         app: the application.
         client: an `AsyncClient` that the app's lifespan enters, or a blocking `Client`, which is called in threads.
         max_age: a session expires after so long without a request. None: when the browser closes, or after 14 days.
-        session_cookie, path, same_site, https_only, domain, partitioned: the cookie's name and attributes.
-        login_keys: the session gets a new id when the user under one of these keys changes. A tuple is a nested key.
-        prefix, lifetime: as for `Sessions`.
+        session_cookie, path, same_site, domain, partitioned: the cookie's name and attributes.
+        https_only: whether the cookie is ``Secure``. None: if the request is HTTPS.
+        prefix, lifetime: as for `Sessions`. The prefix is required.
+        login_keys: required. The session gets a new id when a value under one of them changes. A tuple is a nested key.
+        logout_path: a regular expression. A request whose path has a match ends a session that an outage hides.
     """
 
     def __init__(
@@ -46,30 +49,28 @@ class SessionMiddleware:
         session_cookie: str = "session",
         path: str = "/",
         same_site: Literal["lax", "strict", "none"] = "lax",
-        https_only: bool = False,
+        https_only: bool | None = None,
         domain: str | None = None,
         partitioned: bool = False,
-        login_keys: Collection[LoginKey] = LOGIN_KEYS,
-        prefix: str = PREFIX,
+        prefix: str | None = None,
+        login_keys: Collection[LoginKey] | None = None,
+        logout_path: str = LOGOUT_PATH,
         lifetime: Seconds | None = None,
     ) -> None:
         self.app = app
         self._name, self._login_keys = session_cookie, checked_keys(login_keys)
+        self._logout_path = re.compile(logout_path)
+        self._https_only = https_only
         self._ttl_s = as_seconds(MAX_AGE if max_age is None else max_age)
         self._max_age = [] if max_age is None else [f"Max-Age={self._ttl_s:.0f}"]
         self._attributes = [f"Path={path}", "HttpOnly", f"SameSite={same_site}"]
-        if https_only:
-            self._attributes.append("Secure")
         if domain is not None:
             self._attributes.append(f"Domain={domain}")
         if partitioned:
             self._attributes.append("Partitioned")
         lifetime = lifetime_for(self._ttl_s, lifetime)
-        self._sessions: AsyncSessions | Sessions
-        if isinstance(client, AsyncClient):
-            self._sessions = AsyncSessions(client, prefix=prefix, lifetime=lifetime)
-        else:
-            self._sessions = Sessions(client, prefix=prefix, lifetime=lifetime)
+        kind: Any = AsyncSessions if isinstance(client, AsyncClient) else Sessions
+        self._sessions: AsyncSessions | Sessions = kind(client, prefix=prefix, lifetime=lifetime)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Load the session, run the application, and save the session before the response begins."""
@@ -82,19 +83,21 @@ class SessionMiddleware:
             except DynafastError as error:
                 scope["session"] = UnreadableSession(error)
             else:
-                scope["session"] = SessionDict(cookies.id, loaded, json, self._login_keys)
-                send = self._saving(send, scope.get("method", "GET"), scope["session"], cookies)
+                session = scope["session"] = SessionDict(cookies.id, loaded, json, self._login_keys)
+                if self._logout_path.search(scope["path"]) and session._may_hide_a_login():
+                    session.mark_logged_out()
+                send = self._saving(send, scope, session, cookies)
         await self.app(scope, receive, send)
 
-    def _saving(self, send: Send, method: str, session: SessionDict, cookies: Cookies) -> Send:
+    def _saving(self, send: Send, scope: Scope, session: SessionDict, cookies: Cookies) -> Send:
         async def save_and_send(message: Message) -> None:
             if message["type"] == "http.response.start":
                 message.setdefault("headers", [])
                 headers, used = MutableHeaders(scope=message), session.used or session.modified
-                cacheable = is_cacheable(method, headers.items(), personal=used)
+                cacheable = is_cacheable(scope["method"], headers.items(), personal=used)
                 changes = await self._save(session, cookies, used=used, cacheable=cacheable)
                 for name, id in changes.items():
-                    headers.append("Set-Cookie", self._cookie(name, id))
+                    headers.append("Set-Cookie", self._cookie(name, id, scope.get("scheme")))
                 if used or changes:
                     headers.add_vary_header("Cookie")
             await send(message)
@@ -109,19 +112,18 @@ class SessionMiddleware:
         if not used and (cacheable or not renew):
             return {}
         write = session.pending_write(self._ttl_s, renew=renew, cacheable=cacheable)
-        if write is None and cacheable:
-            return {}
         try:
-            return cookies.changes(session._loaded, None if write is None else await self._run(write))
+            saved = None if write is None else await self._run(write)
+            return cookies.changes(session._loaded, saved, cacheable=cacheable)
         except DynafastError as error:
             if used and not isinstance(error, SessionEndedError):  # other pages do without their renewal
                 raise
             return {}
 
-    def _cookie(self, name: str, id: str | None) -> str:
-        if id is None:
-            return "; ".join([f"{name}=", "Max-Age=0", *self._attributes])
-        return "; ".join([f"{name}={id}", *self._max_age, *self._attributes])
+    def _cookie(self, name: str, id: str | None, scheme: str | None) -> str:
+        parts = [f"{name}=", "Max-Age=0"] if id is None else [f"{name}={id}", *self._max_age]
+        is_secure = scheme == "https" if self._https_only is None else self._https_only
+        return "; ".join([*parts, *self._attributes, *(["Secure"] if is_secure else [])])
 
     async def _run(self, operation: Operation) -> Session:
         if isinstance(self._sessions, AsyncSessions):

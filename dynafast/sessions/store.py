@@ -13,7 +13,6 @@ from dynafast.sessions.ids import ID_FORM
 from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session
 
-PREFIX = "web-session/"
 LIFETIME = timedelta(days=90)
 LIFETIME_MAX = timedelta(days=99 * 365)  # a marker lives longer, and a TTL is at most 100 years
 
@@ -29,17 +28,28 @@ def lifetime_for(ttl: Seconds, lifetime: Seconds | None) -> Seconds:
     return min(max(as_seconds(ttl), LIFETIME.total_seconds()), LIFETIME_MAX.total_seconds())
 
 
+def checked_prefix(prefix: str | None) -> str:
+    """Return the option *prefix*. It has no default, which would let applications accept each other's cookies."""
+    if not isinstance(prefix, str):
+        raise ConfigError(
+            'sessions need a prefix that no other application uses, such as prefix="shop-session/". '
+            'To keep the sessions of a site that has never set one, pass prefix="web-session/"'
+        )
+    return prefix
+
+
 class BaseSessions(Generic[_Client, _Result]):
     """The methods of `Sessions` and `AsyncSessions`. Each returns a `Session`, and raises the errors of the client."""
 
-    def __init__(self, client: _Client, *, prefix: str = PREFIX, lifetime: Seconds = LIFETIME) -> None:
+    def __init__(self, client: _Client, *, prefix: str | None = None, lifetime: Seconds = LIFETIME) -> None:
         if not isinstance(client, Client | AsyncClient):
             raise ConfigError(f"sessions need a dynafast.Client or AsyncClient, not {type(client).__name__}")
         seconds = as_seconds(lifetime)
         if not isinstance(seconds, int | float) or not 1 <= seconds <= LIFETIME_MAX.total_seconds():
             raise ConfigError(f"the lifetime of sessions must be between one second and 99 years, not {lifetime!r}")
         self._client: Client | AsyncClient = client
-        self._prefix, self._lifetime_ms = prefix, round(seconds * 1000)
+        self._prefix = checked_prefix(prefix)
+        self._lifetime_ms = round(seconds * 1000)
 
     def load(self, id: str | None) -> _Result:
         """Read the session that a cookie names. An error is never reported as a missing session."""
@@ -83,8 +93,8 @@ class BaseSessions(Generic[_Client, _Result]):
         """Store *data* under a new id, and end the old session. Do this at every login.
 
         Pass *logout* if the data does not continue the old session's login. Pass *repeated* if its user has only
-        logged in again: the old id then keeps its old data until the new one is first loaded, and a logout with either
-        ends both. For ten seconds after that load, requests with the old id start no session of their own.
+        logged in again: the old id then keeps its old data until the new one is first loaded. For ten seconds after
+        that load, requests with the old id start no session of their own.
 
         Raises:
             SessionEndedError: without *logout*, another request has logged the session out, or has just used the new
@@ -95,10 +105,10 @@ class BaseSessions(Generic[_Client, _Result]):
             lambda rules: rules.rotate(session, data, ttl_ms, logout=logout, anonymous=anonymous, repeated=repeated)
         )
 
-    def end(self, session: Session, *, successors: bool = False) -> _Result:
+    def end(self, session: Session, *, successors: bool = True) -> _Result:
         """Log out. No concurrent or later save brings the session back.
 
-        With *successors*, also end the sessions to which parallel requests have just moved its login with `rotate`.
+        This also ends the other ids that `rotate` has given to the same login, unless *successors* is false.
         """
         return self._run(lambda rules: rules.end(session, successors=successors))
 
@@ -118,7 +128,7 @@ class Sessions(BaseSessions[Client, Session]):
 
     Args:
         client: its timeout and quorums apply, but not its resolver.
-        prefix: the beginning of the keys. Applications with the same prefix accept each other's sessions.
+        prefix: required. The beginning of the keys. Applications with the same prefix accept each other's sessions.
         lifetime: a session expires so long after it got its id, however often it is renewed.
     """
 

@@ -11,7 +11,7 @@ from dynafast._ext.codec import dumps, loads
 from dynafast.errors import DynafastError
 
 SAVE, MARKER = 0, 1
-UNUSED_MAX_COUNT = 8  # successors that a save names. Each costs a read whenever the session is loaded
+SHARED_MAX_COUNT = 8  # keys in `Save.shared`, each of which costs a load one read
 
 logger = logging.getLogger("dynafast.sessions")
 
@@ -24,12 +24,14 @@ class Save(NamedTuple):
         changed_ms: when the data was last changed. A renewal keeps this time.
         saved_ms: when this version was written.
         deadline_ms: the end of the session's lifetime, which no renewal extends.
-        original: the id of the session for which this one stands in, if an earlier release has created it.
+        original: the id of the session for which this one stands in, if its own id does not contain that.
         ttl_ms: the TTL with which this version was written; 0: unknown.
         anonymous: nobody has been logged in under this id.
-        successors: the keys of the sessions to which repeated logins have copied this one, the latest first.
+        shared: the keys at which a marker ends this session too. That is the key of its login's marker. Release 0.5.0
+            stores the keys of the session's copies here, so both releases keep, read and mark each other's keys.
         predecessor: the key of the session from which a repeated login has copied this one, until this one is used.
         predecessor_deadline_ms: the *deadline_ms* of that session.
+        shared_until_ms: when *shared* may be dropped; 0: never.
     """
 
     data: bytes
@@ -39,9 +41,10 @@ class Save(NamedTuple):
     original: str | None = None
     ttl_ms: int = 0
     anonymous: bool = False
-    successors: tuple[bytes, ...] = ()
+    shared: tuple[bytes, ...] = ()
     predecessor: bytes | None = None
     predecessor_deadline_ms: int = 0
+    shared_until_ms: int = 0
 
 
 class Marker(NamedTuple):
@@ -50,21 +53,16 @@ class Marker(NamedTuple):
     Attributes:
         logout: the visitor has logged out, so the session's data must not move to another id.
         replaced_ms: when the visitor was given another id; 0: never.
-        successors: the keys, not the ids, of the sessions to which a login has moved from here.
+        shared: the keys that a late logout with this id marks too: its login's, and that of the session's new id.
         repeated: the id was changed at a login of the user who was logged in already.
-        alone: the logout is meant for this id alone, and not for an unused successor.
+        alone: the logout is meant for this id alone, and not for the other ids of its login.
     """
 
     logout: bool
     replaced_ms: int
-    successors: tuple[bytes, ...] = ()
+    shared: tuple[bytes, ...] = ()
     repeated: bool = False
     alone: bool = False
-
-    @property
-    def ends_both(self) -> bool:
-        """Whether this is a logout that also ends the other id of a repeated login."""
-        return self.logout and not self.alone
 
 
 def encode(value: Save | Marker) -> bytes:
@@ -78,10 +76,10 @@ def decode(stored: bytes) -> Save | Marker:
         match loads(stored):
             case [kind, _, int(), int(), int(), str() | None, *_] as fields if kind == SAVE:
                 save = Save(*fields[1 : 1 + len(Save._fields)])
-                return save._replace(successors=tuple(save.successors))
-            case [kind, logout, int(replaced_ms), *more] if kind == MARKER:
-                successors = tuple(more[0]) if more else ()
-                return Marker(logout, replaced_ms, successors, repeated=more[1:2] == [True], alone=more[2:3] == [True])
+                return save._replace(shared=tuple(save.shared))
+            case [kind, _, int(), *_] as fields if kind == MARKER:
+                marker = Marker(*fields[1 : 1 + len(Marker._fields)])
+                return marker._replace(shared=tuple(marker.shared))
             case _:
                 log_undecodable("it is neither a save nor a marker")
     except (DynafastError, TypeError, ValueError) as error:
@@ -105,22 +103,23 @@ def winner(siblings: list[Save | Marker]) -> Save | Marker:
     would undo a change that another page has made meanwhile.
     """
     # Nearly every load finds a single save, which has nothing to merge.
-    if len(siblings) == 1 and isinstance(siblings[0], Save) and not siblings[0].successors:
+    if len(siblings) == 1:
         return siblings[0]
     markers = [one for one in siblings if isinstance(one, Marker)]
     if markers:
-        successors = tuple(sorted({key for one in markers for key in one.successors}))
+        shared = tuple(sorted({key for one in markers for key in one.shared}))
         logout, replaced_ms = any(one.logout for one in markers), max(one.replaced_ms for one in markers)
-        alone = logout and not any(one.ends_both for one in markers)
-        return Marker(logout, replaced_ms, successors, all(one.repeated for one in markers), alone)
+        alone = logout and all(one.alone for one in markers if one.logout)
+        return Marker(logout, replaced_ms, shared, all(one.repeated for one in markers), alone)
     saves = [one for one in siblings if isinstance(one, Save)]
-    saves.sort(key=lambda save: (_recency(save), save.successors), reverse=True)
-    return with_successors(saves[0], [key for save in saves for key in save.successors])
+    saves.sort(key=lambda save: (save.changed_ms, save.saved_ms, save.data, save.shared), reverse=True)
+    until_ms = max(save.shared_until_ms for save in saves)
+    return sharing(saves[0], [key for save in saves for key in save.shared], until_ms)
 
 
-def with_successors(save: Save, keys: list[bytes]) -> Save:
-    """Return a save that names the first of these successors, each of them once."""
-    return save._replace(successors=tuple(dict.fromkeys(keys))[:UNUSED_MAX_COUNT])
+def sharing(save: Save, keys: list[bytes], until_ms: int) -> Save:
+    """Return a save that shares the markers of the first of these keys, each of them once."""
+    return save._replace(shared=tuple(dict.fromkeys(keys))[:SHARED_MAX_COUNT], shared_until_ms=until_ms)
 
 
 def same_change(one: Save | Marker, other: Save | Marker) -> bool:
@@ -128,7 +127,3 @@ def same_change(one: Save | Marker, other: Save | Marker) -> bool:
     if isinstance(one, Save) and isinstance(other, Save):
         return (one.changed_ms, one.data) == (other.changed_ms, other.data)
     return type(one) is type(other)
-
-
-def _recency(save: Save) -> tuple[int, int, bytes]:
-    return save.changed_ms, save.saved_ms, save.data

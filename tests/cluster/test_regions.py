@@ -80,7 +80,7 @@ def test_the_feed_has_the_writes_of_both_regions(eu, us):
 
 
 def test_a_region_that_is_cut_off_keeps_working_and_catches_up(two, eu, us):
-    session = Sessions(eu).create(b"ada", 3600)
+    session = Sessions(eu, prefix="shop/").create(b"ada", 3600)
     eu.put("gone", b"v", w=6)
     two.wait_until_clean()
     with cut(two):
@@ -92,13 +92,13 @@ def test_a_region_that_is_cut_off_keeps_working_and_catches_up(two, eu, us):
             with redis.Redis.from_url(f"redis://{node.resp}") as other:
                 assert other.set(node.name, "v")
                 assert other.get(node.name) == b"v"
-        Sessions(eu).end(session)
+        Sessions(eu, prefix="shop/").end(session)
         eu.delete("gone")
         with pytest.raises(UnavailableError, match=r"across regions.*when another region can be reached"):
             eu.put("order", b"paid", w=4, timeout=1)
         with pytest.raises(UnavailableError, match="majority of the replicas in all regions"):
             eu.atomic.increment("stock", timeout=1)
-    assert Sessions(us).load(session.id).state.value == "ended"
+    assert Sessions(us, prefix="shop/").load(session.id).state.value == "ended"
     assert not us.get("gone").found
     assert len(list(us.sorted_map("cart"))) == us.counter("views").value() == 2
 

@@ -18,6 +18,7 @@ from dynafast.sim.scenarios.logins import Shop
 from tests.libraries import sites
 
 DEADLINE_S = 120
+LOGIN_KEYS = [("user", "name"), "_user_id"]
 _tab = ContextVar("tab")
 
 
@@ -153,7 +154,7 @@ def twin_sites(idle_s):
     client = SimulatedClient()
 
     def flask_site(*, own, with_login):
-        app = sites.flask_app(client)
+        app = sites.flask_app(client, login_keys=LOGIN_KEYS)
         app.config.update(SECRET_KEY="for tests", PERMANENT_SESSION_LIFETIME=idle_s)
         if own:
             app.session_interface = SecureCookieSessionInterface()
@@ -163,7 +164,7 @@ def twin_sites(idle_s):
 
     apps = [
         sites.fastapi_app_with(SessionMiddleware, secret_key="for tests", max_age=idle_s),
-        sites.fastapi_app(client, max_age=idle_s),
+        sites.fastapi_app(client, login_keys=LOGIN_KEYS, max_age=idle_s),
     ]
     with start_blocking_portal() as portal:
         yield {
@@ -178,7 +179,7 @@ def simulated(shop_type=Shop):
     """Yield a cluster, and a site with its views for each framework."""
     shop, client = shop_type(), SimulatedClient()
     shop.begin()
-    with_login = sites.flask_app(client)
+    with_login = sites.flask_app(client, login_keys=LOGIN_KEYS)
     with_login.config.update(SESSION_PROTECTION="strong", SECRET_KEY="for tests")
     flask_login.LoginManager(with_login).user_loader(User)
     with (
@@ -189,8 +190,8 @@ def simulated(shop_type=Shop):
     ):
         by_framework = {
             "Django": (django, DjangoViews()),
-            "Flask": (sites.wsgi_site(sites.flask_app(client)), Views()),
+            "Flask": (sites.wsgi_site(sites.flask_app(client, login_keys=LOGIN_KEYS)), Views()),
             "Flask-Login": (sites.wsgi_site(with_login), FlaskLoginViews()),
-            "Starlette": (sites.asgi_site(sites.fastapi_app(client), portal), StarletteViews()),
+            "Starlette": (sites.asgi_site(sites.fastapi_app(client, login_keys=LOGIN_KEYS), portal), StarletteViews()),
         }
         yield shop, by_framework

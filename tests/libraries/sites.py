@@ -34,9 +34,9 @@ class Response(NamedTuple):
     headers: httpx.Headers
 
 
-def request_for(view, **options):
+def request_for(view, path="page", **options):
     VIEWS[number := next(_numbers)] = view
-    return httpx.Request("GET", f"http://localhost/{number}", **options)
+    return httpx.Request("GET", f"http://localhost/{path}/{number}", **options)
 
 
 def summary(response):
@@ -119,7 +119,9 @@ def asgi_site(app, portal):
     return Site(lambda request: portal.call(send, request))
 
 
-urlpatterns = [path("<int:number>", lambda request, number: JsonResponse(run_view(number, request.session)))]
+urlpatterns = [
+    path("<path:_>/<int:number>", lambda request, _, number: JsonResponse(run_view(number, request.session)))
+]
 
 
 def django_settings(**options):
@@ -145,7 +147,7 @@ def django_site(**options):
 def flask_app(client, **options):
     app = flask.Flask(__name__)
     app.session_interface = SessionInterface(client, **OPTIONS | options)
-    app.get("/<int:number>")(lambda number: run_view(number, flask.session))
+    app.get("/<path:page>/<int:number>")(lambda page, number: run_view(number, flask.session))
     app.add_url_rule("/plain", "plain", lambda: ({"shown": None}, flask.request.args.to_dict()))
     app.add_url_rule("/read", "read", lambda: ({"shown": flask.session.get("user")}, flask.request.args.to_dict()))
     return app
@@ -173,7 +175,7 @@ def fastapi_app_with(middleware, **options):
     def read(request: fastapi.Request):
         return fastapi.responses.JSONResponse({"shown": request.session.get("user")}, headers=request.query_params)
 
-    @app.get("/{number}")
+    @app.get("/{page:path}/{number}")
     def view(number: int, request: fastapi.Request):
         return run_view(number, request.session)
 

@@ -18,7 +18,7 @@ from dynafast.sessions import records
 from dynafast.sessions.cookies import Cookies
 from dynafast.sessions.django import SessionStore
 from dynafast.sessions.rules import Rules
-from dynafast.sim.bugs.patches import applied, instead, skipped
+from dynafast.sim.bugs.patches import applied, instead
 from dynafast.sim.scenarios.logins import Shop
 from tests.libraries.simulated_sites import User, in_parallel, simulated, twin_sites
 from tests.libraries.sites import Browser, request_for
@@ -116,9 +116,9 @@ def test_exactly_those_who_ask_are_logged_out(seed):
 @pytest.mark.parametrize(
     "bug",
     [
-        instead(records, "_miss_of", lambda _found: Miss.PROVEN),
-        instead(Rules, "_end_successors", skipped()),
-        instead(Cookies, "changes", lambda _self, _loaded, saved: {"session": saved.id} if saved else {}),
+        instead(records, "miss_in", lambda _flags: Miss.PROVEN),
+        instead(Rules, "_log_out", Rules._mark),
+        instead(Cookies, "changes", lambda _self, _loaded, saved, **_: {"session": saved.id} if saved else {}),
     ],
     ids=lambda bug: bug.name,
 )
@@ -216,6 +216,23 @@ def test_django_takes_no_hidden_session_for_absent():
         alone(shop.far, site.visit, cookie, lambda session: session.clear())
         shop.heal()
         assert not alone(shop.near, SessionStore().exists, cookie)
+
+
+@pytest.mark.parametrize("framework", ["Django", "Flask", "Flask-Login", "Starlette"])
+def test_a_logout_behind_a_login_check_ends_a_hidden_session(framework):
+    with simulated() as (shop, sites):
+        site, views = sites[framework]
+        shop.divide()
+        browsers = {path: Browser(site) for path in ("shop/logout", "Sign-Out", "blog-outline", "catalog-off")}
+        for path, browser in browsers.items():
+            alone(shop.near, browser.visit, partial(views.log_in, name="ada"))
+            view = lambda session: views.user(session) and views.log_out(session)  # noqa: E731
+            cookies = dict(browser.cookies)
+            assert alone(shop.far, browser.send, request_for(view, path, cookies=cookies)).status == 200
+            browsers[path] = Browser(site, cookies["session"])
+        shop.heal()
+        users = [alone(shop.near, browser.visit, views.user).shown for browser in browsers.values()]
+        assert users == [None, None, "ada", "ada"]
 
 
 def test_remember_me_bridges_an_outage_and_keeps_the_session():

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from decimal import Decimal
 from functools import partial
-from hashlib import blake2b
+from random import Random
 from unittest.mock import patch
 
 import flask
@@ -21,12 +21,12 @@ import flask_socketio
 import pytest
 from anyio.from_thread import start_blocking_portal
 from django.core.exceptions import ImproperlyConfigured
+from django.core.handlers.asgi import ASGIHandler
 from django.test import override_settings
 from starlette.middleware.sessions import Session as StarletteSession
 
 import dynafast
-from dynafast._ext.codec import dumps, loads
-from dynafast.sessions import Sessions, ids, starlette
+from dynafast.sessions import Session, Sessions, State, ids, starlette
 from dynafast.sessions.django import SessionStore
 from dynafast.sessions.flask import SessionInterface
 from dynafast.testing import Cluster
@@ -61,8 +61,7 @@ def everything(session):
 
 
 def days_left(client, prefix):
-    [(_, found)] = client.items(prefix)
-    return (found.expires - client.cluster_time()) / DAY_S
+    return (min(found.expires for _, found in client.items(prefix)) - client.cluster_time()) / DAY_S
 
 
 def test_a_login_changes_the_id_and_a_logout_ends_it(site):
@@ -177,20 +176,28 @@ def test_no_save_outlives_the_lifetime_and_a_marker_does(client):
     assert days_left(client, "lifetime/") == pytest.approx(2, abs=0.01)
     Sessions(client, prefix="lifetime/", lifetime=60).end(session)
     assert 2 < days_left(client, "lifetime/") < 2.1
-    [(key, found)] = client.items("lifetime/")
-    assert session.id not in f"{key} {session}"
-    assert b"ada" not in found.value
+    own, shared = client.items("lifetime/")
+    for key, found in (own, shared):
+        assert session.id not in f"{key} {session}"
+        assert b"ada" not in found.value
 
 
 def test_bad_settings_are_named(client):
     with pytest.raises(dynafast.ConfigError, match="lifetime"):
-        Sessions(client, lifetime=0)
+        Sessions(client, prefix="site/", lifetime=0)
+    adapters = [SessionInterface, partial(starlette.SessionMiddleware, None)]
+    for adapter in [Sessions, *(partial(adapter, login_keys=[]) for adapter in adapters)]:
+        with pytest.raises(dynafast.ConfigError, match='pass prefix="web-session/"'):
+            adapter(client)
+    for adapter in adapters:
+        with pytest.raises(dynafast.ConfigError, match="need login_keys"):
+            adapter(client, prefix="site/")
     with pytest.raises(dynafast.ConfigError, match="not str"):
-        starlette.SessionMiddleware(None, "127.0.0.1:7411")
+        starlette.SessionMiddleware(None, "127.0.0.1:7411", **sites.OPTIONS)
     with pytest.raises(dynafast.ConfigError, match="not AsyncClient"):
         SessionInterface(dynafast.AsyncClient("127.0.0.1:7411"))
     with pytest.raises(dynafast.ConfigError, match="a list of keys"):
-        SessionInterface(client, login_keys="account")
+        SessionInterface(client, prefix="site/", login_keys="account")
     with sites.django_settings(nodes=[]), pytest.raises(ImproperlyConfigured, match=r"DYNAFAST.*'nodes'"):
         SessionStore().save()
 
@@ -267,50 +274,79 @@ def test_starlette_renews_and_regenerates_with_the_cookie_attributes(client, mon
         monkeypatch.setattr(starlette, "RENEW_AFTER", 0)
         time.sleep(0.01)
         assert site.visit(cookie).headers["Set-Cookie"] == (
-            f"session={cookie}; Max-Age=86400; Path=/; HttpOnly; SameSite=strict; Secure; Domain=localhost"
+            f"session={cookie}; Max-Age=86400; Path=/; HttpOnly; SameSite=strict; Domain=localhost; Secure"
         )
         new = site.visit(cookie, lambda session: session.regenerate()).cookie
         assert (site.visit(cookie).shown, site.visit(new).shown) == (None, "ada")
+
+
+@pytest.mark.parametrize("framework", ["Flask", "Starlette"])
+@pytest.mark.parametrize(("https_only", "secure"), [(None, ["https"]), (True, ["http", "https"]), (False, [])])
+def test_the_cookie_is_secure_over_https_unless_the_site_says_otherwise(client, framework, https_only, secure):
+    with start_blocking_portal() as portal:
+        if framework == "Flask":
+            site = sites.wsgi_site(sites.flask_app(client, https_only=https_only))
+        else:
+            site = sites.asgi_site(sites.fastapi_app(client, https_only=https_only), portal)
+        for scheme in ("http", "https"):
+            request = sites.request_for(lambda session: session.update(user="ada"))
+            request.url = request.url.copy_with(scheme=scheme)
+            assert ("Secure" in sites.Browser(site).send(request).headers["Set-Cookie"]) == (scheme in secure)
+
+
+def test_applications_do_not_accept_each_others_cookies(cluster, client):
+    shop, office = (sites.wsgi_site(sites.flask_app(client, prefix=prefix)) for prefix in ("shop/", "office/"))
+    assert office.visit(shop.log_in("ada")).shown is None
+    with sites.django_site(addresses=cluster.addresses) as site:
+        cookie = site.log_in("ada")
+        with override_settings(SECRET_KEY="of the office"):
+            assert site.visit(cookie).shown is None
 
 
 ADA = {"name": "ada"}
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "is_login"),
+    ("login_keys", "before", "after", "changes_id"),
     [
-        (ADA, ADA | {"token": "t", "theme": "dark"}, False),
-        (ADA | {"id": 0}, {"id": 0, "name": "Ada L", "email": "ada@example.org"}, False),
-        ({"token": "1", "userinfo": {"sub": "a", "iat": 1}}, {"token": "2", "userinfo": {"sub": "a", "iat": 2}}, False),
-        (None, {}, False),
-        (ADA | {"verified": False}, ADA | {"verified": True}, True),
-        (ADA, ADA | {"factors": {"otp": True}}, True),
-        (ADA | {"verified": True}, ADA | {"verified": False}, False),
-        (ADA | {"verified": True, "visits": 0}, ADA | {"verified": True, "visits": 1}, False),
-        ({}, ADA, True),
-        (None, 0, True),
-        (ADA, {"name": "bob"}, True),
-        (ADA | {"id": None}, ADA | {"id": 7}, True),
-        (ADA | {"customerId": 1}, ADA | {"customerId": 2}, True),
-        (ADA | {"authenticated": False}, ADA | {"authenticated": True}, True),
-        ({"sub": "1", "iss": "here"}, {"sub": "1", "iss": "there"}, True),
-        ({"userinfo": {"sub": "a"}}, {"userinfo": {"sub": "b"}}, True),
-        ({"number": 1, "team": {"id": 1}}, {"number": 2, "team": {"id": 1}}, True),
+        (["user"], None, 0, True),
+        (["user"], None, {}, False),
+        (["user"], "ada", "bob", True),
+        (["user"], ADA, ADA | {"token": "t"}, True),
+        (["account"], None, "ada", False),
+        ([("user", "name")], ADA, ADA | {"token": "t", "verified": True}, False),
+        ([("user", "name")], ADA, {"name": "bob"}, True),
+        ([("user", "name"), ("user", "verified")], ADA | {"verified": False}, ADA | {"verified": True}, True),
     ],
 )
-def test_only_another_user_or_a_new_flag_changes_the_id(client, before, after, is_login):
-    site = sites.wsgi_site(sites.flask_app(client))
+def test_exactly_the_login_keys_change_the_id(client, login_keys, before, after, changes_id):
+    site = sites.wsgi_site(sites.flask_app(client, login_keys=login_keys))
     cookie = site.store(None, user=before).cookie
     new = site.store(cookie, user=after).cookie
     assert site.visit(new).shown == after
-    assert (new != cookie, site.visit(cookie).shown) == (is_login, None if is_login else after)
+    assert (new != cookie, site.visit(cookie).shown) == (changes_id, None if changes_id else after)
 
 
-def test_login_keys_can_be_nested_and_an_id_outranks_a_name(client):
-    site = sites.wsgi_site(sites.flask_app(client, login_keys=[("user", "number"), "user_id", "username"]))
-    cookie = site.store(None, user={"number": 1}, user_id=1, username="ada").cookie
-    assert site.store(cookie, user={"number": 1, "token": "t"}, username="ada_l").cookie == cookie
-    assert site.visit(cookie, lambda session: session["user"].update(number=2)).cookie not in (None, "", cookie)
+def test_a_change_in_a_dictionary_under_a_login_key_is_a_repeated_login(client):
+    site = sites.wsgi_site(sites.flask_app(client))
+    old = site.store(None, user=ADA).cookie
+    new = site.store(old, user=ADA | {"token": "t"}).cookie
+    assert site.visit(old).shown == ADA
+    site.log_out(old)
+    assert site.visit(new).shown is None
+
+
+def test_django_under_asgi_ends_a_hidden_session_at_the_sites_logout_path(cluster):
+    with sites.django_site(addresses=cluster.addresses) as site, start_blocking_portal() as portal:
+        cookie, asgi = site.log_in("ada"), sites.asgi_site(ASGIHandler(), portal)
+        for path, user in [("logout", "ada"), ("leave", None)]:
+            with (
+                override_settings(DYNAFAST_SESSION_LOGOUT_PATH="^/leave/"),
+                patch.object(Sessions, "load", return_value=Session(cookie, State.UNKNOWN)),
+            ):
+                request = sites.request_for(everything, path, cookies={"session": cookie})
+                assert sites.Browser(asgi).send(request).status == 200
+            assert site.visit(cookie).shown == user
 
 
 def test_an_emptied_session_keeps_its_id(site):
@@ -328,7 +364,7 @@ def test_emptying_a_regenerated_session_ends_it(client, permanent):
     ).cookie
     assert site.visit(cookie, lambda session: session.pop("tip")).cookie == cookie
     site.visit(cookie, lambda session: session.pop("account"))
-    assert Sessions(client).load(cookie).data is None
+    assert Sessions(client, prefix=sites.PREFIX).load(cookie).data is None
 
 
 def test_a_repeated_login_changes_the_id_only_for_new_rights(client):
@@ -423,21 +459,12 @@ def test_the_old_id_of_a_repeated_login_keeps_its_old_data_until_the_new_one_is_
 @pytest.mark.parametrize("leaving", [0, 1], ids=["old", "new"])
 @pytest.mark.parametrize("way", ["page", "library"])
 def test_a_logout_with_either_id_of_a_repeated_login_ends_both(login_site, client, leaving, way):
-    ids, sessions = logged_in_twice(login_site), Sessions(client)
+    ids, sessions = logged_in_twice(login_site), Sessions(client, prefix=sites.PREFIX)
     if way == "page":
         login_site.visit(ids[leaving], lambda _: flask_login.logout_user())
     else:
         sessions.end(sessions.load(ids[leaving]))
     assert [sessions.load(id).data for id in ids] == [None, None]
-
-
-def test_a_new_id_that_an_earlier_release_has_saved_ends_the_old_one(login_site, client):
-    old, new = logged_in_twice(login_site)
-    key = "web-session/" + blake2b(new.encode(), digest_size=16).hexdigest()
-    found = client.get(key)
-    client.put(key, dumps(loads(found.value)[:8]), context=found.context, ttl=60)
-    assert login_site.visit(old, everything).shown == {}
-    assert "factor" in login_site.visit(new, everything).shown
 
 
 @pytest.mark.parametrize("change", [lambda session: session.regenerate(), lambda session: session.update(account=2)])
@@ -533,7 +560,7 @@ def test_only_a_login_leaves_a_lasting_marker(site, client):
 @pytest.mark.parametrize("data", [b"{'secret", b"\xffsecret", b'["secret"]', None])
 def test_an_undecodable_session_is_logged_and_empty(site, client, caplog, data):
     known = set(dict(client.items("web-session/")))
-    cookie = Sessions(client).create(data or b"", DAY_S).id
+    cookie = Sessions(client, prefix=sites.PREFIX).create(data or b"", DAY_S).id
     if data is None:  # another program has written to the key
         [key] = set(dict(client.items("web-session/"))) - known
         client.put(key, b"secret", overwrite=True, ttl=DAY_S)
@@ -619,13 +646,13 @@ def test_a_renewal_extends_the_session_and_resets_its_idle_time(client):
 
 @pytest.mark.parametrize("id", ["0" * 32, "z" * 32, UNKNOWN, "My-own_id", "x" * 128])
 def test_the_id_of_a_stand_in_leads_to_its_original(id):
-    stand_in = ids.stand_in_id(id, bytes(ids.STAND_IN_SECRET_SIZE))
+    stand_in = ids.stand_in_id(id, Random(1))
     assert (ids.is_id(stand_in), ids.original_id(stand_in), ids.original_id(id)) == (True, id, None)
     assert len(id) != 32 or len(stand_in) <= 40
 
 
 def test_a_login_in_a_socket_event_holds_for_that_connection_only(client):
-    app = sites.flask_app(client)
+    app = sites.flask_app(client, login_keys=["username"])
     server = flask_socketio.SocketIO(app, manage_session=False, async_mode="threading")
     server.on_event("store", lambda values: flask.session.update(values) or dict(flask.session))
     server.on_event("logout", lambda: flask.session.clear())
@@ -750,7 +777,7 @@ def test_nothing_in_the_previous_backend_fails_a_page(cluster, tmp_path, caplog,
             with override_settings(SESSION_ENGINE=engine):
                 cookie = sites.wsgi_site(sites.WSGIHandler()).store(None, user="ada", total=Decimal(9)).cookie
         elif fault == "key":
-            cookie = ids.stand_in_id(cookie, bytes(8))
+            cookie = ids.stand_in_id(cookie, Random(1))
         else:
             (tmp_path / f"session{cookie}").write_bytes(b"\xff")
         assert site.visit(cookie, everything)[:2] == (200, {})

@@ -58,6 +58,7 @@ def test_scenarios_do_not_count(tmp_path):
     [
         ("hot_users", "nameless-change", "linearizable"),
         ("visitors", "session-last-write-wins", "logout-holds"),
+        ("visitors", "logout-misses-new-id", "logout-holds"),
         ("counter_users", "reset-by-an-increment", "counted-once"),
     ],
 )

@@ -32,7 +32,7 @@ def cluster_in(folder=None):
 
 
 def sessions_of(client):
-    return Sessions(client, lifetime=FIFTY_YEARS_S)
+    return Sessions(client, prefix="web-session/", lifetime=FIFTY_YEARS_S)
 
 
 def write_together(eu, us):

@@ -1,4 +1,4 @@
-"""The web sessions of cb20809b still load, and its web servers share sessions with today's."""
+"""Stored web sessions of each format still load, and the web servers of 0.5.0 share sessions with today's."""
 
 import json
 import os
@@ -8,18 +8,28 @@ from contextlib import contextmanager
 from itertools import permutations, product
 from pathlib import Path
 
+import pytest
+
 from dynafast.testing import Cluster
 from tests.upgrade import releases
-from tests.upgrade.web_server import SITES, web_server
+from tests.upgrade.web_server import DJANGO_USER, SITES, web_server
 
 ADA = {"user": "ada"}
+FACTOR = {"factor": "code"}
 
 
-def test_saved_sessions_stand_ins_and_markers_load(caplog):
-    saved = json.loads((Path(__file__).parent / "saved/sessions/cb20809b.json").read_bytes())
+@contextmanager
+def restored(name):
+    saved = json.loads((Path(__file__).parent / f"saved/sessions/{name}.json").read_bytes())
     with Cluster(1, partitions=8) as cluster, cluster.client() as client, web_server(cluster.addresses) as serve:
         for key, value in saved["stored"].items():
             client.put(key, bytes.fromhex(value), ttl=3600)
+        yield saved, serve
+
+
+@pytest.mark.parametrize("name", ["cb20809b", "0.5.0"])
+def test_saved_sessions_stand_ins_and_markers_load(caplog, name):
+    with restored(name) as (saved, serve):
         for framework, cookies in saved["browsers"].items():
             assert serve(framework, cookies["live"]) == serve(framework, cookies["stand-in"]) == (ADA, cookies["live"])
             assert serve(framework, cookies["orphan"])[0] == {"token": "t"}
@@ -27,6 +37,18 @@ def test_saved_sessions_stand_ins_and_markers_load(caplog):
             serve(framework, cookies["stand-in"], "logout")
             assert serve(framework, cookies["live"])[0] == {}
     assert "cannot be decoded" not in caplog.text
+
+
+def test_saved_ids_that_are_linked_load_and_end_together():
+    with restored("0.5.0") as (saved, serve):
+        linked = saved["linked"]
+        old, new = linked["to use"]
+        assert serve("django", old)[0] == DJANGO_USER
+        for old, new in (linked["to use"], linked["used"]):
+            assert [serve("django", cookies)[0] for cookies in (new, old)] == [DJANGO_USER | FACTOR, {}]
+        for leaving, name in enumerate(["to log out with the old id", "to log out with the new id"]):
+            serve("django", linked[name][leaving], "logout")
+            assert [serve("django", cookies)[0] for cookies in linked[name]] == [{}, {}]
 
 
 @contextmanager
@@ -46,7 +68,7 @@ def earlier_web_server(directory, addresses):
 
 
 def test_web_servers_of_both_versions_share_sessions():
-    directory = releases.build("cb20809b")
+    directory = releases.build("0.5.0")
     with (
         Cluster(3, partitions=8) as cluster,
         earlier_web_server(directory, cluster.addresses) as old,
@@ -62,6 +84,17 @@ def test_web_servers_of_both_versions_share_sessions():
             assert one(framework, cookies) == other(framework, cookies) == (ADA | {"cart": 2}, cookies)
             other(framework, cookies, "logout")
             assert one(framework, cookies)[0] == {}
+
+        # Each step can be served by either release. A logout with any id that is in use ends the others.
+        for actions in product(["login", "login again"], repeat=2):
+            for *changers, leaver, checker in product([old, new], repeat=4):
+                for leaving in (0, -1):
+                    ids = [changers[1]("django", {}, "login", DJANGO_USER)[1]]
+                    for step, (server, action) in enumerate(zip(changers, actions, strict=True)):
+                        ids.append(server("django", ids[-1], action, {"step": step})[1])
+                    assert len({cookies["session"] for cookies in ids}) == 3
+                    leaver("django", ids[leaving], "logout")
+                    assert [checker("django", cookies)[0] for cookies in reversed(ids)] == [{}] * 3
 
         first, *rest = cluster.nodes
         first.kill()

@@ -17,6 +17,11 @@ INTENDED_BREAKS = {
     # These spell out the keywords that they took as ``**options``.
     "dynafast.TypedAtomic.lock",
     "dynafast.AsyncTypedAtomic.lock",
+    # Sessions require a prefix and login keys, and their other defaults are the safe ones.
+    "dynafast.sessions.Sessions",
+    "dynafast.sessions.Sessions.end",
+    "dynafast.sessions.flask.SessionInterface",
+    "dynafast.sessions.starlette.SessionMiddleware",
 }
 
 # The states that these events reported cannot arise.

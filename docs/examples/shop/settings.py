@@ -6,7 +6,8 @@ from pathlib import Path
 SESSION_ENGINE = "dynafast.sessions.django"
 DYNAFAST = {
     "addresses": os.environ.get("SHOP_NODES", "127.0.0.1:7411").split(","),
-    "degrade": os.environ.get("SHOP_DEGRADE", "yes") == "yes",
+    # With "yes", the shop stays up even on the last machine, but a logout can take effect late.
+    "degrade": os.environ.get("SHOP_DEGRADE", "no") == "yes",
 }
 
 SECRET_KEY = os.environ["SHOP_SECRET"]  # the same on all web servers

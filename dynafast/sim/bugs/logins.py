@@ -3,8 +3,9 @@
 from typing import Any
 
 from dynafast.client.calls.misses import Miss
-from dynafast.sessions import records, rules, values
-from dynafast.sessions.records import Records, Steps
+from dynafast.sessions import records, rules
+from dynafast.sessions.ids import dated_id
+from dynafast.sessions.records import Record, Records, Steps
 from dynafast.sessions.rules import Rules, Session, State
 from dynafast.sessions.values import Marker, Save
 from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, showing, skipped
@@ -44,9 +45,26 @@ def _as_loaded(_self: Rules, _id: str, session: Session, _save: Save) -> Steps[S
     return session
 
 
-def _ignoring_regions(miss_of: Function, found: object) -> object:
-    miss = miss_of(found)
+def _ignoring_regions(miss_in: Function, flags: int) -> object:
+    miss = miss_in(flags)
     return Miss.PROVEN if miss is Miss.ELSEWHERE else miss
+
+
+def _trusting_any_miss(peek: Function, self: Records, key: bytes) -> Steps[Record]:
+    found: Record = yield from peek(self, key)
+    return found if found.miss is None else Record(miss=Miss.PROVEN)
+
+
+def _trusting_the_login(follow: Function, self: Rules, id: str, session: Session, save: Save) -> Steps[Any]:
+    """Stop sharing when the time is over, whatever the read has proven."""
+    if 0 < save.shared_until_ms < (yield from self._records.now_ms()):
+        return session
+    return (yield from follow(self, id, session, save))
+
+
+def _by_last_write(winner: Function, siblings: list[Save | Marker]) -> object:
+    saves = [one for one in siblings if isinstance(one, Save)]
+    return max(saves, key=lambda save: save.saved_ms) if saves == siblings else winner(siblings)
 
 
 wrong = showing("story: the session has")
@@ -62,35 +80,35 @@ BUGS = {
     "save-covers-marker": accepted("slow-page-beside-a-logout", around(Records, "put", _with_a_fresh_context)),
     "new-id-escapes-logout": accepted("slow-page-beside-a-logout", around(Rules, "rotate", _without_the_check)),
     "marker-only-if-found": wrong("logout-on-the-side-that-lacks-the-session", around(Rules, "_mark", _only_if_found)),
-    "logout-misses-new-id": wrong("logout-beside-a-new-id", instead(Rules, "_end_successors", skipped())),
-    "new-id-ignores-old-one": wrong("logout-with-a-hidden-old-id", instead(Rules, "_take_over", _as_loaded)),
-    "old-id-ignores-new-one": wrong("logout-with-a-hidden-new-id", instead(Rules, "_yield_to_successors", _as_loaded)),
-    "unused-id-outlives-marker": wrong(
-        "repeated-login-near-the-deadline", instead(rules, "_while_unused", lambda ttl_ms, _save: ttl_ms)
+    "logout-misses-new-id": wrong("logout-beside-a-new-id", instead(Rules, "_log_out", Rules._mark)),
+    "new-id-leaves-its-login": accepted(
+        "slow-logins-beside-a-logout", instead(rules, "next_id", lambda _id, *more: dated_id(*more))
     ),
+    "new-id-ignores-old-one": wrong("repeated-login-loses-its-response", instead(Rules, "_take_over", _as_loaded)),
+    "id-ignores-its-login": wrong("logout-with-a-hidden-new-id", instead(Rules, "_follow_login", _as_loaded)),
+    "sharing-ends-unproven": wrong("new-id-beyond-its-logout", around(Rules, "_follow_login", _trusting_the_login)),
+    "new-id-outlives-marker": wrong("new-ids-near-the-deadline", around(Records, "try_peek", _trusting_any_miss)),
     "short-marker-in-partition": wrong(
-        "guest-leaves-during-a-partition", instead(Records, "sees_all_writes", skipped(True))
+        "guest-leaves-during-a-partition", around(Records, "try_peek", _trusting_any_miss)
     ),
     "session-ignores-regions": Bug(
-        "logout-overtakes-its-session", ("logout-holds",), around(records, "_miss_of", _ignoring_regions)
+        "logout-overtakes-its-session", ("logout-holds",), around(records, "miss_in", _ignoring_regions)
     ),
     "short-marker-in-a-region": Bug(
-        "guest-leaves-beside-a-distant-save", ("logout-holds",), instead(Records, "sees_all_writes", skipped(True))
+        "guest-leaves-beside-a-distant-save", ("logout-holds",), around(Records, "try_peek", _trusting_any_miss)
     ),
     # The next bugs lose a login, or a change of a session.
     "save-ignores-siblings": accepted("slow-pages-beside-a-login", instead(Rules, "_marker", skipped())),
     "repeated-login-ends-old-id": wrong("repeated-login-loses-its-response", around(Rules, "rotate", _never_repeated)),
     "old-id-starts-a-session": accepted("slow-pages-beside-a-login", instead(rules, "REPLACED_MS", 0)),
-    "renewal-beats-change": wrong(
-        "session-renewed-beside-a-change", instead(values, "_recency", lambda save: save.saved_ms)
-    ),
+    "renewal-beats-change": wrong("session-renewed-beside-a-change", around(records, "winner", _by_last_write)),
     "renewal-copies-session": wrong(
         "session-renewed-beside-a-shorter-expiry", instead(Records, "touch", skipped(False))
     ),
     "loser-outlives-winner": wrong(
         "session-changed-beside-a-shorter-expiry", instead(Records, "_drop_lasting_losers", skipped(False))
     ),
-    "any-miss-is-proof": wrong("session-that-one-side-lacks", instead(records, "_miss_of", lambda _found: Miss.PROVEN)),
+    "any-miss-is-proof": wrong("session-that-one-side-lacks", instead(records, "miss_in", lambda _flags: Miss.PROVEN)),
     "new-session-is-missing": wrong(
         "page-overtakes-its-login", instead(rules, "_may_turn_up", lambda _id, miss, _now: miss is Miss.HIDDEN)
     ),

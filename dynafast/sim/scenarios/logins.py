@@ -10,9 +10,10 @@ from dynafast.errors import DynafastError
 from dynafast.limits import VERSIONS_MAX_COUNT
 from dynafast.protocol import Op
 from dynafast.sessions.records import Steps
-from dynafast.sessions.rules import Rules, Session, SessionEndedError, State
+from dynafast.sessions.rules import SHARED_MS, Rules, Session, SessionEndedError, State
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.world import MS
 from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.sim.workloads.programs import Program
 
@@ -43,7 +44,7 @@ class WebServer(Program):
 
     def log_out(self, session: Session) -> Session:
         """End a session."""
-        return self._run(lambda rules: rules.end(session, successors=True))
+        return self._run(lambda rules: rules.end(session))
 
     def _run(self, operation: Callable[[Rules], Steps[Session]]) -> Session:
         def begin(call: Call) -> Steps[Session]:
@@ -222,15 +223,54 @@ def logout_with_a_hidden_new_id(shop: Shop) -> None:
     shop.expect_data(old, None)
 
 
-def repeated_login_near_the_deadline(shop: Shop) -> None:
-    """An unused id expires with the old one, since the marker of a logout would not cover it. A used one lasts."""
-    shop.near.lifetime_ms = 20_000
+def slow_logins_beside_a_logout(shop: Shop) -> None:
+    """A site logs in with every page. Neither a slow page nor a late response undoes a logout with a later id."""
+    first = shop.near.log_in(b"ada")
+    slow = shop.far.load(first)
+    late = shop.far.log_in_again(b"ada, late", slow)
+    second = shop.near.load(shop.near.log_in_again(b"ada, page 2", first))
+    shop.expect(shop.far.log_in_again(b"ada, slow", slow) is REFUSED, "the login with a replaced id is refused")
+    shop.near.log_out(shop.near.load(shop.near.log_in_again(b"ada, page 3", second)))
+    shop.expect(shop.far.log_in(b"ada, slow", slow) is REFUSED, "the late change of the id is refused")
+    shop.expect_data(late, None)
+
+
+def new_id_beyond_its_logout(shop: Shop) -> None:
+    """One side logs out. The other changes the id, and uses the new one for long. The logout still reaches it."""
     old = shop.near.log_in(b"ada")
-    unused, used = (shop.far.log_in_again(data, old) for data in (b"unused", b"used"))
-    shop.far.load(used)
-    shop.wait(21)
-    shop.expect_data(unused, None)
-    shop.expect_data(used, b"used")
+    shop.divide()
+    shop.near.log_out(shop.near.load(old))
+    new = shop.far.log_in(b"ada, verified", shop.far.load(old))
+    shop.world.skip(2 * SHARED_MS * MS)
+    shop.wait(5)
+    shop.expect(shop.far.load(new).state is State.LIVE, "the far side still accepts the session")
+    shop.expect_data(new, None)
+
+
+def new_ids_near_the_deadline(shop: Shop) -> None:
+    """A new id has a new lifetime, unless an outage may be hiding a logout, whose marker would not last that long."""
+    shop.near.lifetime_ms = 20_000
+    ada, bob = shop.near.log_in(b"ada"), shop.near.log_in(b"bob")
+    shop.wait(3)
+    ada = shop.far.log_in(b"ada", ada)
+    shop.divide()
+    bob = shop.far.log_in(b"bob", bob)
+    shop.wait(20)
+    shop.expect_data(ada, b"ada")
+    shop.expect_data(bob, None)
+
+
+def id_in_use_stops_sharing(shop: Shop) -> None:
+    """In the end, a load of the id in use reads one key. Its logout still ends an id that the browser has dropped."""
+    first = shop.near.log_in(b"ada")
+    dropped, used = shop.near.log_in(b"ada, dropped", first), shop.near.log_in(b"ada, used", first)
+    shop.world.skip(2 * SHARED_MS * MS)
+    shop.wait(5)
+    shop.near.load(used)
+    stored = shop.far.load(used)._save
+    shop.expect(stored is not None and not stored.shared, "the session reads no other key")
+    shop.far.log_out(shop.far.load(used))
+    shop.expect_data(dropped, None)
 
 
 def guest_leaves_during_a_partition(shop: Shop) -> None:

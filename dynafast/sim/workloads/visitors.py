@@ -15,7 +15,7 @@ from dynafast.errors import DynafastError
 from dynafast.limits import NEWEST_FORMAT
 from dynafast.sessions.ids import original_id
 from dynafast.sessions.records import Steps
-from dynafast.sessions.rules import Rules, Session
+from dynafast.sessions.rules import SHARED_MS, Rules, Session, State
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.markers import check_marker
@@ -27,6 +27,7 @@ TABS = 2
 LIFETIME_MS = 86_400_000
 TTLS_MS = (LIFETIME_MS // 4, LIFETIME_MS // 2)  # sessions expire only if hours are skipped, or clocks leap
 PAUSE_NS = 2000 * MS  # between two pages of a tab, at most
+DROPPED_SHARE = 0.5  # of the responses to repeated logins, which leaves logins with several ids
 PAGES = ("change", "change", "renew", "renew", "log in", "log in again", "log out")
 
 
@@ -39,9 +40,10 @@ class Visitor:
         saved: the ids under which a save was acknowledged, each with the time at which its first page began.
         ending: the ids for which a logout or a change of id has begun.
         ended: those for which it was acknowledged.
-        logouts: the ids for which a logout has begun.
-        predecessors: for each id that a login has made, the id that it has replaced.
-        copies: the ids that a repeated login has made. The id that such a one has replaced lasts until it is used.
+        logins: for each id that a login has made, the first id of that login.
+        leaving: the logins for which a logout has begun, or a new login while an outage was hiding them.
+        left: the logins whose logout was acknowledged, each with its ids that were then old enough to miss that.
+        copies: for each id that a repeated login has made, the old one. That lasts until the new one is used.
         deadlines_ms: until when a page could renew the session of each saved id.
     """
 
@@ -51,27 +53,35 @@ class Visitor:
     saved: dict[str | None, int] = field(default_factory=dict)
     ending: set[str | None] = field(default_factory=set)
     ended: set[str | None] = field(default_factory=set)
-    logouts: set[str | None] = field(default_factory=set)
-    predecessors: dict[str | None, str | None] = field(default_factory=dict)
-    copies: set[str | None] = field(default_factory=set)
+    logins: dict[str | None, str | None] = field(default_factory=dict)
+    leaving: set[str | None] = field(default_factory=set)
+    left: dict[str | None, set[str | None]] = field(default_factory=dict)
+    copies: dict[str | None, str | None] = field(default_factory=dict)
     deadlines_ms: dict[str | None, int] = field(default_factory=dict)
 
     def logged_out_by(self, id: str | None) -> set[str | None]:
         """Return the ids that a logout with *id* must end: that one, and those from which it was copied."""
         found = {id}
         while id in self.copies:
-            id = self.predecessors[id]
+            id = self.copies[id]
             found.add(id)
         return found
+
+    def logins_of(self, session: Session) -> set[str | None]:
+        """Return the login of a session, or of the one that it stands in for."""
+        ids = {session.id, session.id and original_id(session.id)}
+        return {self.logins[id] for id in ids if id in self.logins}
+
+    def must_be_over(self, id: str) -> bool:
+        """Whether an id must name no session. A logout ends all ids of its login, also those that are made later."""
+        login = self.logins.get(id)
+        return id in self.ended or (login in self.left and id not in self.left[login])
 
     def must_keep(self, id: str) -> bool:
         """Whether an id must still name a session. That of a stand-in need not, since it yields to its original."""
         if id not in self.saved or id in self.ending or original_id(id):
             return False
-        earlier = self.predecessors.get(id)
-        while earlier is not None and earlier not in self.logouts:  # a logout ends the ids that follow, too
-            earlier = self.predecessors.get(earlier)
-        return earlier is None
+        return self.logins.get(id) not in self.leaving
 
 
 class Visitors:
@@ -101,16 +111,22 @@ class Visitors:
             for id in sorted(filter(None, visitor.saved.keys() | visitor.ended)):
                 session = server.call(_running(partial(Rules.load, id=id)))
                 saved_ns = visitor.saved.get(id, 0)
-                has_returned = id in visitor.ended and session.data is not None
+                has_returned = visitor.must_be_over(id) and session.data is not None
                 if has_returned and not excuses.granted(excuses.for_expired_marker(self._sim, saved_ns)):
                     raise ViolationError("logout-holds", f"the ended session {id} has {session.data!r}")
                 if has_returned or excuses.granted(excuses.for_expired_session(self._sim, saved_ns, min(TTLS_MS))):
                     continue
                 if id in visitor.ended and self._sim.options.regions:
+                    # The first load may only just have stored the marker.
+                    session = server.call(_running(partial(Rules.load, id=id)))
                     check_marker(session, visitor.deadlines_ms.get(id, 0))
                 if visitor.must_keep(id) and session.data not in visitor.data:
                     raise ViolationError("session-kept", f"the session {id} has {session.data!r}")
             server.stop()
+
+    def _old_ids(self, visitor: Visitor) -> set[str | None]:
+        """Return the ids that may have stopped reading their login's marker, after skipped hours or a clock leap."""
+        return {id for id, ns in visitor.saved.items() if excuses.for_expired_session(self._sim, ns, SHARED_MS)}
 
     def _browse(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
         while self._sim.may_continue():
@@ -128,12 +144,14 @@ class Visitors:
         yield Sleep(rng.randrange(1, PAUSE_NS // 2))
         if page in ("log in", "log in again", "log out"):
             visitor.ending |= {loaded.id, loaded.id and original_id(loaded.id)}
+            if page == "log out" or loaded.in_doubt:
+                visitor.leaving |= visitor.logins_of(loaded)
         if page == "log out":
-            visitor.logouts |= visitor.logged_out_by(loaded.id)
-            if loaded.id and (original := original_id(loaded.id)):
-                visitor.logouts |= visitor.logged_out_by(original)
-            yield from server.calling(_running(lambda rules: rules.end(loaded, successors=True)))
+            yield from server.calling(_running(lambda rules: rules.end(loaded)))
             visitor.ended |= visitor.logged_out_by(loaded.id)
+            if loaded.state not in (State.MISSING, State.ENDED):
+                for login in visitor.logins_of(loaded):
+                    visitor.left.setdefault(login, self._old_ids(visitor))
             visitor.cookie = None
             return
         if page in ("log in", "log in again"):
@@ -142,15 +160,17 @@ class Visitors:
             if page == "log in":
                 visitor.ended.add(loaded.id)
             else:
-                visitor.copies.add(saved.id)
-            visitor.predecessors[saved.id] = loaded.id
+                visitor.copies[saved.id] = loaded.id
+            continues = loaded.state is State.LIVE and loaded.id in visitor.logins
+            visitor.logins[saved.id] = visitor.logins[loaded.id] if continues else saved.id
         else:
             data = data if page == "change" else loaded.data or data
             saved = yield from server.calling(_running(lambda rules: rules.save(loaded, data, ttl_ms, anonymous=True)))
         visitor.saved.setdefault(saved.id, began_ns)
         if saved._save is not None:
             visitor.deadlines_ms[saved.id] = saved._save.deadline_ms
-        visitor.cookie = saved.id
+        if page != "log in again" or rng.random() >= DROPPED_SHARE:
+            visitor.cookie = saved.id
 
 
 def _running(operation: Callable[[Rules], Steps[Session]]) -> Begin:
