@@ -3,7 +3,7 @@
 Needs Chromium.
 """
 
-import itertools
+import random
 import shutil
 import subprocess
 import sys
@@ -16,15 +16,15 @@ from dynafast.testing import Cluster
 
 PICTURE = Path(__file__).parent / "static" / "dashboard.png"
 KEYS = [b"cart/%d" % number for number in range(5000)]
-VALUE = b"milk " * 40
+POPULARITY = [1 / rank for rank in range(1, len(KEYS) + 1)]
+VALUE = b"milk, bread, tea"
 WATCH_MS = 8000  # for the rates to settle
 
 
 def _load(cluster: Cluster, done: threading.Event) -> None:
     with cluster.client() as client:
-        for key in itertools.cycle(KEYS):
-            if done.wait(0.005):
-                return
+        while not done.wait(0.005):
+            (key,) = random.choices(KEYS, POPULARITY)  # noqa: S311 - no secret
             client.put(key, VALUE, context=client.get(key).context)
 
 
@@ -32,7 +32,7 @@ def _photograph(cluster: Cluster, address: str, chromium: str) -> None:
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=chromium)
         page = browser.new_page(viewport={"width": 1440, "height": 840})
-        page.goto(address)
+        page.goto(f"{address}/#cart/42")
         page.wait_for_timeout(WATCH_MS)
         cluster.nodes[3].kill()
         page.wait_for_timeout(WATCH_MS)

@@ -1,16 +1,20 @@
-"""``dynafast web``: serves the live page, metrics and the HTTP interface to keys."""
+"""``dynafast web``: serves the dashboard, metrics and the HTTP interface to keys."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import click
 
+from dynafast import Client
 from dynafast.address import Address
 from dynafast.cli.addresses import check_nodes
 from dynafast.cli.http import announce, needing, server_options
 from dynafast.cli.options import renewable_token
+from dynafast.client.secure import Token
+from dynafast.errors import NotReachedError, RequestTimeoutError
 
 LISTEN = "127.0.0.1:7480"
-CONNECTIONS_MAX = 256
+CHECK_S = 2.0
 
 
 @click.command()
@@ -31,9 +35,12 @@ def web(
     Prometheus, /ready for load balancers, and the keys: curl -X PUT http://127.0.0.1:7480/keys/cart -d milk
     """
     check_nodes("--at", at)
+    own_token = renewable_token(token)
+    _check_access(at, ca, own_token)
     with needing("prometheus_client starlette uvicorn"):
         from dynafast.http.server import AsgiListener
         from dynafast.web.app import make_app
+        from dynafast.web.connections import BoundedProtocol
 
     with AsgiListener(listen, ca=ca, certs=certs, trusted=trusted_network) as listener:
         app = make_app(
@@ -42,7 +49,13 @@ def web(
             loopback=listener.loopback,
             is_stopping=listener.is_stopping,
             expires_in_s=listener.expires_in_s,
-            token=renewable_token(token),
+            token=own_token,
         )
-        # Left to itself, uvicorn would pick httptools where that is installed, which does not bound headers.
-        listener.serve(app, announce, http="h11", limit_concurrency=CONNECTIONS_MAX)
+        listener.serve(app, announce, http=BoundedProtocol, ws="none")
+
+
+def _check_access(at: tuple[str, ...], ca: Path | None, token: Token) -> None:
+    """Raise if these options can never work together, or if the nodes refuse the token. They may be down, though."""
+    with Client(at, ca=ca, token=token, timeout=CHECK_S) as client, suppress(NotReachedError, RequestTimeoutError):
+        if token is not None:
+            client.ring()

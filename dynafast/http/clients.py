@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Generic, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
@@ -40,6 +40,9 @@ class Clients(Generic[_T]):
         ca: the certificate of the cluster's CA; None: the cluster has no TLS, and tokens mean nothing.
         wrap: makes what `of` returns for a new client.
         zone: as for `AsyncClient`.
+
+    Attributes:
+        members: those that `discover` has last found, as RING lists them. The nodes of the clients' region come first.
     """
 
     def __init__(
@@ -47,6 +50,7 @@ class Clients(Generic[_T]):
     ) -> None:
         self._seeds = self._addresses = list(addresses)
         self._ca, self._wrap, self._zone = ca, wrap, zone
+        self.members: list[dict[str, Any]] = []
         self._entries: dict[str | None, _Entry[_T]] = {}
         self._stack = AsyncExitStack()
         self._tasks: TaskGroup | None = None
@@ -108,7 +112,9 @@ class Clients(Generic[_T]):
         for token in tokens:
             try:
                 async with AsyncClient(self._addresses, timeout=TIMEOUT_S, ca=self._ca, token=token) as client:
-                    self.learn(node["address"] for node in (await client.ring())["nodes"])
+                    ring = await client.ring()
+                    self.members = [*ring["nodes"], *ring.get("remote_nodes", ())]
+                    self.learn(node["address"] for node in ring["nodes"])
                     return True
             except AccessDeniedError:
                 continue

@@ -1,1 +1,1 @@
-"""``dynafast web``: the live page, the metrics and the HTTP interface to keys. A process of its own, and a client."""
+"""``dynafast web``: the dashboard, the metrics and the HTTP interface to keys. A process of its own, and a client."""

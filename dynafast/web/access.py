@@ -32,7 +32,7 @@ class Visitors(Clients[View]):
     """The views of all tokens. The arguments are those of `Clients`."""
 
     def __init__(self, addresses: Sequence[str], ca: Path | None) -> None:
-        super().__init__(addresses, ca, View)
+        super().__init__(addresses, ca, lambda client: View(client, lambda: self.members))
 
     async def view(self, request: Request) -> View:
         """Return the cluster as the sender of *request* may see it. Raises `OverloadedError`."""

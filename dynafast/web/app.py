@@ -1,6 +1,5 @@
-"""The HTTP application: its routes, and what protects the visitors of the page from other web sites."""
+"""The HTTP application: its routes, and its search for the cluster's members."""
 
-import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -8,97 +7,21 @@ from pathlib import Path
 
 import anyio
 from starlette.applications import Starlette
-from starlette.datastructures import Headers, MutableHeaders
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import FileResponse, JSONResponse, Response
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
-from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError
-from dynafast.http.origins import is_foreign, is_local
+from dynafast.errors import AccessDeniedError, DynafastError
 from dynafast.web import feed, keys, metrics, search
 from dynafast.web.access import Visitors
-from dynafast.web.responses import error_response, http_error_response, problem, streamed
+from dynafast.web.guard import Guard
+from dynafast.web.responses import error_response, http_error_response
 
 PAGE = Path(__file__).parent / "page"
-KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
-STREAMS_MAX = 32  # streams of the change feed; each holds a page of changes, and what it has delivered
-KEYS_S = 60.0  # for one of them, with its value on the way in and out
 DISCOVERY_S = 15.0  # between two requests for the cluster's members,
 DISCOVERY_RETRY_S = 2.0  # or after one that failed. The start waits as long for the first one
-STALLED_S = 60.0  # a stream whose reader takes nothing for so long is closed
-
-_HEADERS = {
-    "Content-Security-Policy": (
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
-        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-    ),
-    "Cross-Origin-Resource-Policy": "same-origin",
-    "Referrer-Policy": "no-referrer",
-    "X-Content-Type-Options": "nosniff",
-}
-
-
-class Guard:
-    """Refuses what foreign sites send, and adds the headers that protect the page."""
-
-    def __init__(self, app: ASGIApp, *, loopback: bool) -> None:
-        self._app, self._loopback = app, loopback
-        self._room = anyio.CapacityLimiter(KEYS_MAX)
-        self._streams = anyio.CapacityLimiter(STREAMS_MAX)
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve one request: the interface of ASGI."""
-        if scope["type"] != "http":
-            await self._app(scope, receive, send)
-            return
-
-        begun = False
-
-        async def send_guarded(message: Message) -> None:
-            nonlocal begun
-            begun = True
-            if message["type"] == "http.response.start":
-                MutableHeaders(scope=message).update(_HEADERS)
-            await send(message)
-
-        headers = Headers(scope=scope)
-        if self._loopback and not is_local(headers.get("host", "localhost")):  # a browser always sends it
-            refusal = problem("cross-origin", "this server listens on loopback: use localhost or 127.0.0.1")
-            await refusal(scope, receive, send_guarded)
-        elif is_foreign(scope["method"], headers, encrypted=scope["scheme"] == "https"):
-            refusal = problem("cross-origin", "pages of other sites may not write: name this server by its IP address")
-            await refusal(scope, receive, send_guarded)
-        elif scope["path"].startswith(("/keys/", "/atomic/")) or scope["path"] == "/key":
-            with anyio.move_on_after(KEYS_S):  # if the answer has begun, the server closes the connection
-                async with self._room:
-                    await self._app(scope, receive, send_guarded)
-                return
-            if not begun:
-                await problem("overloaded", f"no capacity for the request within {KEYS_S:.0f} s")(
-                    scope, receive, send_guarded
-                )
-        elif scope["path"] == "/changes":
-            await self._stream(scope, receive, send_guarded)
-        else:
-            await self._app(scope, receive, send_guarded)
-
-    async def _stream(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if not self._streams.available_tokens:
-            message = f"{STREAMS_MAX} streams of changes are open already"
-            await feed.refusal(Headers(scope=scope), "overloaded", message)(scope, receive, send)
-            return
-
-        async def send_in_time(message: Message) -> None:
-            limit.deadline = anyio.current_time() + STALLED_S
-            await send(message)
-            limit.deadline = math.inf
-
-        async with self._streams:
-            with anyio.CancelScope() as limit:
-                await self._app(scope, receive, send_in_time)
 
 
 async def _index(_: Request) -> Response:
@@ -114,15 +37,6 @@ async def _cluster(request: Request) -> Response:
 async def _top(request: Request) -> Response:
     view = await request.app.state.visitors.view(request)
     return JSONResponse(await view.top(), headers={"Cache-Control": "no-store"})
-
-
-async def _key(request: Request) -> Response:
-    """Answer the dashboard's search for a key."""
-    name = request.query_params.get("key", "").encode()
-    if not name:
-        raise BadRequestError("the key must not be empty")
-    view = await request.app.state.visitors.view(request)
-    return streamed(await search.find(view, name))
 
 
 async def _metrics(request: Request) -> Response:
@@ -196,7 +110,10 @@ def make_app(
             Route("/", _index),
             Route("/cluster", _cluster),
             Route("/changes", feed.changes),
-            Route("/key", _key),
+            Route("/key", search.places),
+            Route("/key/items", search.items),
+            Route("/key/value", search.value),
+            Route("/key/versions", search.versions),
             Route("/metrics", _metrics),
             Route("/ready", _ready),
             Route("/top", _top),

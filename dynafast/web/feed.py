@@ -3,7 +3,6 @@
 import json
 from collections.abc import AsyncIterator
 from http import HTTPStatus
-from urllib.parse import parse_qsl
 
 from starlette.datastructures import Headers
 from starlette.requests import Request
@@ -13,6 +12,7 @@ from dynafast.client.feed import ChangePage
 from dynafast.client.feed.text import change_fields, cursor_text, parse_cursor
 from dynafast.errors import BadRequestError, DynafastError, NotReachedError, RequestError, without_tokens
 from dynafast.web.access import Visitors
+from dynafast.web.queries import BYTES, parameters
 from dynafast.web.responses import problem, status_of
 
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # nginx would hold events back
@@ -23,13 +23,12 @@ _OUTAGES = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.G
 
 async def changes(request: Request) -> Response:
     """Stream the changes under a prefix. An error before the first page gets a `refusal`, a later one an event."""
-    raw = request.scope["query_string"].decode("latin-1")  # so that a prefix may have any bytes
-    query = dict(parse_qsl(raw, keep_blank_values=True, encoding="latin-1"))
+    query = parameters(request)
     text = request.headers.get("last-event-id") or query.get("cursor")
     visitors: Visitors = request.app.state.visitors
     try:
         pages = (await visitors.view(request)).client.change_pages(
-            query.get("prefix", "").encode("latin-1"),
+            query.get("prefix", "").encode(BYTES),
             cursor=None if text is None else parse_cursor(text),
             existing=_flag(query, "existing", "false"),
             follow=_flag(query, "follow", "true"),

@@ -5,7 +5,7 @@ import math
 import re
 from urllib.parse import unquote_to_bytes
 
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
 from dynafast._ext.clock import to_seconds
@@ -13,6 +13,7 @@ from dynafast.client.results import GetResult
 from dynafast.errors import BadContextError, BadRequestError, TooLargeError
 from dynafast.limits import VALUE_MAX
 from dynafast.web.access import Visitors
+from dynafast.web.queries import parameters
 from dynafast.web.responses import problem, streamed
 from dynafast.wording import parse_duration
 
@@ -26,6 +27,8 @@ async def key(request: Request) -> Response:
     name = _name(request, "/keys/")
     client = (await _visitors(request).view(request)).client
     context = _context(request)
+    if request.method in ("PUT", "DELETE") and ("if-match" in request.headers or "if-none-match" in request.headers):
+        raise BadRequestError("only atomic keys take a condition: use /atomic/KEY")
     if request.method == "PUT":
         value = await _body(request)
         # Without a context the value replaces whatever is there: so does a PUT of any other HTTP server.
@@ -59,6 +62,8 @@ async def atomic(request: Request) -> Response:
         )
         return Response(status_code=204, headers=_etag(version))
     if request.method == "DELETE":
+        if none_match is not None:
+            raise BadRequestError("the condition of a DELETE must be If-Match")
         gone = await client.atomic.delete(name, if_version=_version(match))
         return Response(status_code=204) if gone else problem("not-found", "the key has no value")
     found = await client.atomic.get(name)
@@ -95,18 +100,25 @@ def _name(request: Request, prefix: str) -> bytes:
 
 
 async def _body(request: Request) -> bytes:
-    """Return the body. One that is too large is refused before all of it has come."""
-    parts, size = [], 0
-    async for part in request.stream():
-        size += len(part)
-        if size > VALUE_MAX:
-            raise TooLargeError(f"a value must have at most {VALUE_MAX} bytes", {"limit": VALUE_MAX})
-        parts.append(part)
-    return b"".join(parts)
+    """Return the body. One that is too large is refused as soon as that is known."""
+    _check_size(int(request.headers.get("content-length", 0)))
+    body = bytearray()
+    try:
+        async for part in request.stream():
+            _check_size(len(body) + len(part))
+            body += part
+    except ClientDisconnect:
+        raise BadRequestError("the connection ended before the value did") from None
+    return bytes(body)
+
+
+def _check_size(size: int) -> None:
+    if size > VALUE_MAX:
+        raise TooLargeError(f"a value must have at most {VALUE_MAX} bytes", {"limit": VALUE_MAX})
 
 
 def _ttl(request: Request) -> float | None:
-    text = request.query_params.get("ttl")
+    text = parameters(request).get("ttl")
     if text is None:
         return None
     try:
@@ -114,7 +126,7 @@ def _ttl(request: Request) -> float | None:
     except ValueError:
         seconds = parse_duration(text) or math.nan
     if not 0 < seconds < math.inf:
-        raise BadRequestError(f"ttl must be a number of seconds above 0, or a duration such as 30m, got {text!r}")
+        raise BadRequestError(f"ttl must be a number of seconds above 0, or a duration such as 30m, got {text!r:.40}")
     return seconds
 
 
@@ -137,7 +149,7 @@ def _version(text: str | None) -> int | None:
         return None
     found = _ETAG.fullmatch(text.strip())
     if found is None:
-        raise BadRequestError(f"a condition must name one ETag of this key, got {text!r}")
+        raise BadRequestError(f"a condition must name one ETag of this key, got {text!r:.40}")
     return int(found[1])
 
 

@@ -13,6 +13,8 @@ from dynafast.advice import without_degrade
 from dynafast.errors import DynafastError, NotReachedError, RequestError, UnavailableError, without_tokens
 from dynafast.protocol import Next, meaning
 
+PIECE_SIZE = 64 * 1024  # of a large response
+
 # Codes whose HTTP status does not follow from what the sender should do next (`status_of`).
 _STATUSES = {
     "bad-request": HTTPStatus.BAD_REQUEST,
@@ -28,7 +30,6 @@ _STATUSES = {
     "not-found": HTTPStatus.NOT_FOUND,
     "not-reached": HTTPStatus.BAD_GATEWAY,
 }
-_PIECE = 64 * 1024
 _ENCODER = json.JSONEncoder(separators=(",", ":"), default=lambda data: base64.b64encode(data).decode())
 
 
@@ -39,9 +40,9 @@ def streamed(content: object, status: int = 200, headers: Mapping[str, str] | No
         pending = ""
         for text in _ENCODER.iterencode(content):
             pending += text
-            if len(pending) >= _PIECE:
-                for start in range(0, len(pending), _PIECE):
-                    yield pending[start : start + _PIECE]
+            if len(pending) >= PIECE_SIZE:
+                for start in range(0, len(pending), PIECE_SIZE):
+                    yield pending[start : start + PIECE_SIZE]
                 pending = ""
         yield pending
 

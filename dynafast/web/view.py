@@ -3,18 +3,21 @@
 All who look at the same time share one collection, so that ten browsers cost a node no more than one.
 """
 
+import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import combinations
 from operator import itemgetter
-from typing import Any, Self
+from typing import Any, NamedTuple, Self, TypeVar
 
 import anyio
 
 from dynafast import AsyncClient
 from dynafast.client.top import read_top
-from dynafast.errors import DynafastError
+from dynafast.errors import AccessDeniedError, DynafastError, NotReachedError
 from dynafast.hosts import by_host
 from dynafast.protocol import NO_NODE
 from dynafast.web.sentences import sentences
@@ -23,7 +26,24 @@ from dynafast.wording import availability_lines, region_text
 FRESH_S = 0.5  # a collection is shown again for so long
 RESPONSE_S = 1.5  # a node that has not responded by then is shown as silent
 ASKED_MAX = 32  # nodes that are asked at the same time
+PLACES_MAX = 12  # nodes at the head of a key's preference list that are asked what they have of it
 TOP_ROWS = 5
+
+Json = dict[str, Any]
+_Address = TypeVar("_Address", bound=str | None)
+
+
+class Place(NamedTuple):
+    """Where a key belongs.
+
+    Attributes:
+        preference: the names of the nodes, in order.
+        here: node name -> that field of its response to RING; a node that has not responded is missing.
+    """
+
+    partition: int
+    preference: list[str]
+    here: dict[str, Json | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,8 +73,8 @@ class State:
     """The cluster at one moment.
 
     Attributes:
-        cluster: the settings of the cluster, as STATUS has them.
-        members: one map for each member, as STATUS has them, by the node that answered first.
+        cluster: the settings of the cluster, as STATUS has them. Its ``region`` is that of the client.
+        members: one map for each member, as STATUS has them, by one of the nodes that have responded.
         told: node name -> its own answer to STATUS; a node that did not answer is missing.
         ring: who serves which partition.
         time_s: when this was collected, in seconds of an arbitrary clock.
@@ -73,7 +93,7 @@ class State:
         their region, so only that counts.
         """
         best: dict[str, dict[str, int]] = {}
-        for told in [self.told[member["name"]] for member in self._responding()]:
+        for told in [self.told[member["name"]] for member in self.responding()]:
             for kind, counts in told.get("available_partitions", {}).items():
                 best[kind] = {name: max(count, best.get(kind, counts)[name]) for name, count in counts.items()}
         return best
@@ -104,7 +124,7 @@ class State:
                 reach.setdefault(member["region"], set()).update(row["name"] for row in rows if row["reached"])
         return reach
 
-    def _responding(self) -> list[dict[str, Any]]:
+    def responding(self) -> list[dict[str, Any]]:
         """Return the members in the client's region that have responded."""
         return [
             member
@@ -118,7 +138,7 @@ class State:
 
     def problem(self) -> str | None:
         """Say why the cluster cannot serve every read and write with its quorums; None: it can."""
-        hosts = {member["host"] for member in self._responding()}
+        hosts = {member["host"] for member in self.responding()}
         need = min(max(self.cluster["r"], self.cluster["w"]), self.cluster["quorum_hosts"])
         if len(hosts) < need:
             return f"a quorum needs {need} hosts, but only {len(hosts)} can be reached"
@@ -154,21 +174,32 @@ class State:
 
 
 class View:
-    """The cluster as one client may see it."""
+    """The cluster as one client may see it. *discovered* returns the members that this process has found by itself."""
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, discovered: Callable[[], list[Json]]) -> None:
         self.client = client
+        self._discovered = discovered
         self._state: State | None = None
+        self._failure: DynafastError | None = None
+        self._collected_s = -math.inf
         self._lock = anyio.Lock()
         self._top: dict[str, Any] = {}
         self._top_s = 0.0
         self._top_lock = anyio.Lock()
 
     async def state(self) -> State:
-        """Return the present state. Raises a `DynafastError` if no node answers."""
+        """Return the present state. Raises a `DynafastError` if no node responds."""
         async with self._lock:
-            if self._state is None or time.monotonic() - self._state.time_s > FRESH_S:
-                self._state = await self._collect()
+            if time.monotonic() - self._collected_s > FRESH_S:
+                try:
+                    self._state = await self._collect()
+                    self._failure = None
+                except DynafastError as error:
+                    self._failure = error
+                self._collected_s = time.monotonic()
+            if self._failure is not None:
+                raise self._failure
+            assert self._state is not None
             return self._state
 
     async def top(self) -> dict[str, Any]:
@@ -179,46 +210,92 @@ class View:
                 self._top_s = time.monotonic()
             return self._top
 
-    async def place(self, key: bytes) -> dict[str, Any]:
-        """Return where *key* belongs, and what each node of its preference list has of it."""
-        state = await self.state()
-        addresses = {member["name"]: member["address"] for member in state.members if member["name"] in state.told}
-        found = await self.ask_all(addresses, lambda address: self.client.ring(key, at=address))
-        place = next(iter(found.values())) if found else await self.client.ring(key)
-        return {
-            "position": place["position"],
-            "partition": place["partition"],
-            "preference": place["preference"],
-            "here": {name: answer.get("here") for name, answer in found.items()},
-        }
+    async def place(self, key: bytes, state: State) -> Place:
+        """Return where a stored key belongs, and what the nodes have of it. Raises as `_ask_all` does.
+
+        Each region has a preference list of its own. This is that of the client's region, as long as that responds.
+        """
+        members = state.responding() or [member for member in state.members if member["name"] in state.told]
+        names = {member["address"]: member["name"] for member in members}
+        ask = partial(self.client.ring, key)
+        asked = list(names)[:PLACES_MAX]
+        found = await _ask_all(asked, ask)
+        first = next(iter(found.values()))
+        preference = first["preference"][:PLACES_MAX]
+        with suppress(NotReachedError):
+            found |= await _ask_all([at for at in names if names[at] in preference and at not in asked], ask)
+        return Place(first["partition"], preference, {names[at]: response["here"] for at, response in found.items()})
 
     async def _collect(self) -> State:
-        first = await self.client.status()
-        # The workers of a few dead machines could take all of `ASKED_MAX`, so they are asked last.
-        alive_first = sorted(first["members"], key=lambda member: not member["alive"])
-        addresses = {member["name"]: member["address"] for member in alive_first}
-        told = await self.ask_all(addresses, lambda address: self.client.status(at=address))
-        ring = await self.client.ring()
-        if self._state is None or self._state.ring.version != str(ring["version"]):
-            return State(first["cluster"], first["members"], told, Ring.read(ring))
-        return State(first["cluster"], first["members"], told, self._state.ring)
+        """Ask every member directly. The client by itself would ask only in its own region, which may be down."""
+        discovered = self._discovered()
+        known = discovered if self._state is None else self._state.members
+        asked = _addresses(known)
+        responses: dict[str | None, Json]
+        try:
+            responses = await _ask_all([*asked], self.client.status)
+        except NotReachedError:
+            responses = await _ask_all([None], self.client.status, seconds=2 * RESPONSE_S)
+        region = self.client._core.region or (discovered[0].get("region") if discovered else None)
+        first = max(responses.values(), key=lambda status: _trust(status, region))
+        members = first["members"]
+        with suppress(NotReachedError):
+            responses |= await _ask_all([at for at in _addresses(members) if at not in asked], self.client.status)
+        by_name = {status["node"]: status for status in responses.values()}
+        told = {member["name"]: by_name[member["name"]] for member in members if member["name"] in by_name}
+        cluster = first["cluster"] if region is None else first["cluster"] | {"region": region}
+        source = next(at for at, status in responses.items() if status is first)
+        return State(cluster, members, told, await self._ring(source))
 
-    async def ask_all(
-        self, addresses: dict[str, str], ask: Callable[[str], Awaitable[dict[str, Any]]]
-    ) -> dict[str, dict[str, Any]]:
-        """Ask all nodes at once; return the responses that come within `RESPONSE_S`, by the names of the nodes."""
-        answers: dict[str, dict[str, Any]] = {}
-        limiter = anyio.CapacityLimiter(ASKED_MAX)
+    async def _ring(self, address: str | None) -> Ring:
+        """Return the ring of a node that has just responded. If it has stopped since, the last ring will do."""
+        try:
+            ring = (await _ask_all([address], self.client.ring))[address]
+        except NotReachedError:
+            if self._state is None:
+                raise
+            return self._state.ring
+        if self._state is not None and self._state.ring.version == str(ring["version"]):
+            return self._state.ring
+        return Ring.read(ring)
 
-        async def one(name: str, address: str) -> None:
-            async with limiter:
-                try:
-                    answers[name] = await ask(address)
-                except DynafastError:
-                    return  # the node is shown as silent
 
-        with anyio.move_on_after(RESPONSE_S):
-            async with anyio.create_task_group() as tasks:
-                for name, address in addresses.items():
-                    tasks.start_soon(one, name, address)
-        return {name: answers[name] for name in addresses if name in answers}
+def _addresses(members: Iterable[Json]) -> list[str]:
+    """Return the addresses of members, the dead ones last. Their workers could otherwise take all of `ASKED_MAX`."""
+    return [member["address"] for member in sorted(members, key=lambda member: not member["alive"])]
+
+
+def _trust(status: Json, region: str | None) -> tuple[bool, int]:
+    """Rank the responses to STATUS. A node in the client's *region* comes first, and then one that reaches most."""
+    return status["cluster"].get("region") == region, sum(member["alive"] for member in status["members"])
+
+
+async def _ask_all(
+    addresses: list[_Address], ask: Callable[..., Awaitable[Json]], seconds: float = RESPONSE_S
+) -> dict[_Address, Json]:
+    """Call *ask* with each address as ``at``, all at once. Return the responses that come in time, by address.
+
+    Raises:
+        AccessDeniedError, NotReachedError: there is no response.
+    """
+    responses: dict[_Address, Json] = {}
+    errors: list[DynafastError] = []
+    limiter = anyio.CapacityLimiter(ASKED_MAX)
+
+    async def one(address: _Address) -> None:
+        async with limiter:
+            try:
+                responses[address] = await ask(at=address)
+            except DynafastError as error:
+                errors.append(error)
+
+    with anyio.move_on_after(seconds):
+        async with anyio.create_task_group() as tasks:
+            for address in addresses:
+                tasks.start_soon(one, address)
+    if responses:
+        return {address: responses[address] for address in addresses if address in responses}
+    for error in errors:
+        if isinstance(error, AccessDeniedError):
+            raise error
+    raise NotReachedError(str(errors[0]) if errors else f"no node has responded within {seconds:g} s")

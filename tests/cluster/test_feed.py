@@ -20,7 +20,7 @@ from dynafast.access import Level
 from dynafast.client.feed.text import cursor_text
 from dynafast.errors import UnavailableError
 from dynafast.testing import Cluster
-from dynafast.web import app
+from dynafast.web import guard as guarding
 from tests.cluster.command import run
 from tests.cluster.load import eventually, free_address
 from tests.cluster.workers import running
@@ -294,25 +294,19 @@ def test_a_stopping_web_process_ends_its_streams(cluster):
 
 
 @pytest.mark.parametrize(("accept", "status"), [(b"*/*", 503), (b"text/event-stream", 200)])
-def test_streams_are_bounded_and_a_stalled_one_is_closed(monkeypatch, accept, status):
-    monkeypatch.setattr(app, "STREAMS_MAX", 1)
-    monkeypatch.setattr(app, "STALLED_S", 0.01)
+def test_streams_are_bounded(monkeypatch, accept, status):
+    monkeypatch.setattr(guarding, "STREAMS_MAX", 1)
     scope = {"type": "http", "scheme": "http", "method": "GET", "path": "/changes", "headers": [(b"accept", accept)]}
     sent = []
 
     async def record(message):
         sent.append(message)
 
-    async def stream(_scope, _receive, send):
+    async def stream(*_):
         await guard(scope, None, record)  # a second request, while this one is open
-        await send({"type": "http.response.body"})
 
-    async def main():
-        with anyio.fail_after(60):
-            await guard(scope, None, lambda _message: anyio.sleep_forever())
-
-    guard = app.Guard(stream, loopback=True)
-    anyio.run(main)
+    guard = guarding.Guard(stream, loopback=True)
+    anyio.run(guard, scope, None, None)
     assert sent[0]["status"] == status
     assert b"overloaded" in sent[1]["body"]
 

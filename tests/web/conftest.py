@@ -1,5 +1,6 @@
 """A real cluster with ``dynafast web`` in front of it."""
 
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -36,7 +37,7 @@ def web_process(*addresses: str, options: Sequence[object] = ()) -> Iterator[tup
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(4) as cluster:
+    with Cluster(4, options=["--redis", "127.0.0.1:0"]) as cluster:
         yield cluster
 
 
@@ -50,3 +51,15 @@ def page(cluster: Cluster) -> Iterator[str]:
 def http(page: str) -> Iterator[httpx.Client]:
     with httpx.Client(base_url=page, timeout=20) as client:
         yield client
+
+
+@pytest.fixture(scope="module")
+def browser():
+    from playwright.sync_api import sync_playwright  # here: the quick tests run without it
+
+    path = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
+    assert path, "these tests need Chromium: apt-get install chromium"
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=path, args=["--no-sandbox"])
+        yield browser
+        browser.close()

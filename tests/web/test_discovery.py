@@ -1,8 +1,10 @@
 """``dynafast web`` finds all nodes when it starts."""
 
 import httpx
+import pytest
 
 from dynafast.access import Level
+from dynafast.cli.main import main
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
@@ -27,6 +29,21 @@ def test_with_tls_its_own_token_finds_the_nodes_and_gives_visitors_no_rights():
             web_of(f"tls://{cluster.nodes[0].address}", options=options) as page,
             httpx.Client(base_url=page, timeout=30) as http,
         ):
+            wrong = ["--at", f"tls://{cluster.nodes[0].address}", *map(str, options[:2]), "--token", "guess"]
+            assert main(["web", "--listen", "127.0.0.1:0", *wrong]) == 4
             cluster.nodes[0].kill()
             assert http.get("/ready").status_code == 401
             assert http.get("/ready", headers={"Authorization": f"Bearer {token}"}).status_code == 200
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        (["--at", "tls://127.0.0.1:1"], "ca must be given"),
+        (["--at", "tls://127.0.0.1:1", "--ca", "missing.crt"], "missing.crt"),
+        (["--at", "127.0.0.1:1", "--token", "t"], "need encryption"),
+    ],
+)
+def test_options_with_which_no_request_could_succeed_end_it_at_once(options, cause, capsys):
+    assert main(["web", "--listen", "127.0.0.1:0", *options]) == 2
+    assert cause in capsys.readouterr().err

@@ -114,6 +114,13 @@ def test_conditions_on_an_atomic_key_hold(http: httpx.Client) -> None:
         ("PUT", "/keys/k", {"content": b"", "headers": {"Sec-Fetch-Site": "same-site"}}, 403, "cross-origin"),
         ("DELETE", "/keys/k", {"headers": {"Origin": "http://elsewhere.example"}}, 403, "cross-origin"),
         ("GET", "/keys/k", {"headers": {"Host": "elsewhere.example"}}, 403, "cross-origin"),  # DNS rebinding
+        ("PUT", "/keys/k", {"content": b"", "headers": {"If-None-Match": "*"}}, 400, "bad-request"),
+        ("DELETE", "/atomic/k", {"headers": {"If-None-Match": "*"}}, 400, "bad-request"),
+        ("PUT", "/keys/k?ttl=1&ttl=2", {"content": b""}, 400, "bad-request"),
+        ("GET", "/changes?prefix=a&prefix=b", {}, 400, "bad-request"),
+        ("GET", f"/changes?prefix={'k' * 4097}", {}, 400, "bad-request"),
+        ("GET", f"/key?key={'k' * 4097}", {}, 413, "too-large"),
+        ("PUT", "/keys/k?ttl=1e300", {"content": b""}, 400, "bad-request"),
         ("GET", "/nowhere", {}, 404, "not-found"),
         ("POST", "/keys/k", {"content": b""}, 405, "bad-request"),
     ],

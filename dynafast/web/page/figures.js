@@ -43,26 +43,27 @@ export function size(bytes) {
   return `${i && bytes < 10 ? bytes.toFixed(1) : Math.round(bytes)} ${units[i]}`;
 }
 
-export const elapsed = (seconds) => (seconds < 100 ? `${Math.round(seconds)} s` : `${Math.round(seconds / 60)} min`);
+export function elapsed(seconds) {
+  const [unit, length] = [["s", 1], ["min", 60], ["h", 3600]].find(([, length]) => seconds < 100 * length) ?? ["days", 86400];
+  return `${Math.round(seconds / length)} ${unit}`;
+}
 
 /** Return how many seconds a chart of points at these times spans. */
 export const span = (times) => Math.max(10, times.length ? times.at(-1) - times[0] : 0);
 
-/** Return a chart of one or two rows of numbers, null where there is none. The first row is filled to the ground. */
+/** Return a chart of one or two rows of numbers, with a gap for each null. The first row is filled to the ground. */
 export function chart(times, rows, name) {
   const label = `${name} in the last ${elapsed(span(times))}`;
   const top = Math.max(1e-9, ...rows.flat().filter((value) => value !== null)) * 1.08;
   const svg = make("svg", { class: "chart", viewBox: "0 0 100 30", preserveAspectRatio: "none", role: "img", "aria-label": label });
+  const point = (value, i) => [100 - ((times.at(-1) - times[i]) * 100) / span(times), 29 - (28 * value) / top].map((it) => it.toFixed(1));
   rows.forEach((row, number) => {
-    const points = row.flatMap((value, i) =>
-      value === null ? [] : [`${(100 - ((times.at(-1) - times[i]) * 100) / span(times)).toFixed(1)},${(29 - (28 * value) / top).toFixed(1)}`],
-    );
-    if (points.length < 2) return;
-    if (number === 0) {
-      const [first, last] = [points[0].split(",")[0], points.at(-1).split(",")[0]];
-      svg.append(make("path", { class: "area", d: `M${first},30L${points.join("L")}L${last},30Z` }));
+    const runs = [[]];
+    row.forEach((value, i) => (value === null ? runs.push([]) : runs.at(-1).push(point(value, i))));
+    for (const points of runs.filter((run) => run.length > 1)) {
+      if (number === 0) svg.append(make("path", { class: "area", d: `M${points[0][0]},30L${points.join("L")}L${points.at(-1)[0]},30Z` }));
+      svg.append(make("polyline", { class: `row${number}`, points: points.join(" ") }));
     }
-    svg.append(make("polyline", { class: `row${number}`, points: points.join(" ") }));
   });
   return svg;
 }

@@ -1,25 +1,31 @@
-// The live page: asks the web process once a second, and shows what has changed.
+// The dashboard: asks the web process once a second, and shows the outcome.
+//
+// Each panel shows the outcome of its latest request, and nothing else. If that has failed, the panel says that it does
+// not know. No earlier response, and no default, ever stands in for one that is missing.
 
 import { chart, duration, elapsed, gained, plus, quantile, rate, size, span, total } from "./figures.js";
+import { Lookup } from "./lookup.js";
+import { ask } from "./requests.js";
 import { Ring, colour, fill, make } from "./ring.js";
-import { hideTop, showTop } from "./top.js";
+import { showTop } from "./top.js";
 
 const PERIOD_MS = 1000;
-const ANSWER_MS = 8000;
+const PAUSED = { failure: { reason: "paused while this page is hidden" } };
 const SPAN_MAX_S = 300; // of each chart
 const WINDOW = 5; // latencies are those of the last so many answers
 const CHARTED_MAX = 16; // with more hosts, their cards have no charts
-const VALUE_SHOWN = 200;
 const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan", "range"];
 
 const $ = (id) => document.getElementById(id);
 const ring = new Ring($("ring"));
-const history = []; // the last answers, the oldest first
+const history = []; // the last states without a failure between them, the oldest first
 const newTrend = () => ({ times: [], rates: [], p50s: [], p99s: [], p999s: [] });
 const overall = newTrend();
 const charts = new Map(); // name of a host -> its trend
 const hostOf = new Map(); // node name -> name of its host
-let asked = null; // the key that is shown
+let lookup = null; // of the key that is shown
+let shown = null; // the state that is shown
+let cannotAsk = null; // the failure of the last request for the state
 let holders = []; // for each partition the names of its nodes
 
 const up = (node) => node.answers && node.status === "up" && !node.slow && !node.warnings.length;
@@ -55,25 +61,60 @@ function showRing(hosts) {
 }
 
 /** Return the class and the text of the banner. */
-function verdict({ problem, nodes, region_problem: regional, available_partitions: available }, down) {
-  if (problem) return ["bad", regional ? `${regional}. Not all keys are served: ${problem}` : `Not all keys are served: ${problem}`];
+function verdict({ cluster, problem, nodes, region_problem: regional }, down) {
+  const unserved = `Not all keys are served${cluster.region ? ` in ${cluster.region}` : ""}: ${problem}`;
+  if (problem) return ["bad", regional ? `${regional}. ${unserved}` : unserved];
   if (regional) return ["bad", regional];
-  const served = available.ordinary ? ", all keys are served" : ""; // nodes of earlier releases do not tell
   const refused = total(nodes.map((node) => node.refused));
   const overload = `${counted(refused, "request")} refused in the last minute`;
-  if (down) return ["wait", `${down} of ${nodes.length} nodes down${refused ? `, ${overload}` : served}`];
+  if (down) return ["wait", `${down} of ${nodes.length} nodes down${refused ? `, ${overload}` : ", all keys are served"}`];
   if (refused) return ["wait", `Overloaded: ${overload}`];
   const sick = nodes.filter((node) => node.warnings.length).length;
-  if (sick) return ["wait", `Warnings on ${sick} of ${nodes.length} nodes${served}`];
+  if (sick) return ["wait", `Warnings on ${sick} of ${nodes.length} nodes, all keys are served`];
   return ["good", "All nodes are up"];
 }
 
-function show(state) {
-  if (state.time === history.at(-1)?.time) return; // collected for another browser a moment ago, and shown already
-  if (state.time < history.at(-1)?.time) history.length = 0; // the web process was started anew
-  if (state.holders) holders = state.holders; // sent only when the ring has changed
-  history.push(state);
+/** Return what is left of a state after a failure: which nodes there were, and nothing of how they are. */
+function unknown({ cluster, nodes, hosts, regions, ring }, failure) {
+  return {
+    failure, cluster, hosts, ring,
+    nodes: nodes.map(({ name, address, zone, region }) => ({ name, address, zone, region, unasked: !failure.silent, hints: [], warnings: [] })),
+    regions: regions.map(({ name, hosts }) => ({ name, hosts, text: `Region ${name} is unknown` })),
+    available_partitions: {},
+    sentences: [{ level: "bad", text: "Nothing is known of the cluster's present state." }],
+  };
+}
+
+const served = (state) => total(Object.values(state?.available_partitions ?? {}).map((counts) => counts.read));
+
+function showBanner(level, text, detail = "") {
+  $("health").className = level;
+  $("health").title = detail;
+  setText($("health"), text);
+}
+
+/** Show the outcome of a request for the cluster's state. */
+function showCluster(outcome) {
+  const { failure } = outcome;
+  if (failure) {
+    history.length = 0;
+    showBanner("bad", failure.reason[0].toUpperCase() + failure.reason.slice(1), failure.detail);
+    showTop(outcome);
+    if (shown) show(unknown(shown, failure));
+    return;
+  }
+  if (outcome.time === history.at(-1)?.time) return; // collected for another browser a moment ago, and shown already
+  if (outcome.time < history.at(-1)?.time) history.length = 0; // the web process was restarted
+  if (outcome.holders) holders = outcome.holders; // sent only when the ring has changed
+  if (served(outcome) > served(shown)) lookup?.retry();
+  history.push(outcome);
   if (history.length > WINDOW + 1) history.shift();
+  showBanner(...verdict(outcome, outcome.nodes.filter((node) => !node.answers).length));
+  show(outcome);
+}
+
+function show(state) {
+  shown = state;
   const last = history.at(-2);
   const first = history[0];
   const { cluster, nodes } = state;
@@ -82,25 +123,21 @@ function show(state) {
   for (const host of hosts) for (const node of host.nodes) hostOf.set(node.name, host.name);
   const spread = hosts.length < nodes.length ? ` on ${counted(hosts.length, "host")}` : "";
   $("facts").textContent = `${counted(nodes.length, "node")}${spread} · ${cluster.partitions} partitions · N=${cluster.replicas} R=${cluster.r} W=${cluster.w}`;
-  const down = nodes.filter((node) => !node.answers).length;
-  const [level, text] = verdict(state, down);
-  $("health").className = level;
-  setText($("health"), text);
 
   showRing(hosts);
   const legend = ["Each colour is a host. The outer band is the first replica of each partition."];
-  if (down) legend.push("Pale segments belong to a host that is not responding.");
+  const region = nodes.find((node) => node.name === holders[0]?.[0])?.region;
+  if (region) legend.push(`These are the replicas in ${region}.`);
+  if (nodes.some((node) => !node.answers)) legend.push("Pale segments belong to a host that is not responding.");
   if (nodes.some((node) => node.hints.length)) legend.push("Dotted lines lead from hosts that hold hints to their targets.");
   setText($("ring-text"), legend.join(" "));
 
+  // A rate takes two states in a row. Without them, the charts have a gap.
   const seconds = last ? state.time - last.time : 0;
   const names = nodes.map((node) => node.name);
-  if (seconds) {
-    const recent = names.map((name) => between(state, last, name)).reduce(plus, []);
-    const longer = names.map((name) => between(state, first, name)).reduce(plus, []);
-    extend(overall, total(recent) / seconds, longer);
-    showRequests(state, first, names);
-  }
+  const since = (before) => names.map((name) => between(state, before, name)).reduce(plus, []);
+  extend(overall, seconds ? total(since(last)) / seconds : null, seconds ? since(first) : []);
+  showRequests(state, seconds ? first : null, names);
   showOverview(state);
   showHosts(hosts, state, last, first, seconds);
   const waits = state.sentences.map(({ level, text }) => make("li", { class: level }, text));
@@ -123,9 +160,10 @@ const latest = (trend) => [trend.rates, trend.p50s, trend.p99s, trend.p999s].map
 
 function showOverview({ available_partitions: available, cluster, regions }) {
   const share = (count) => {
-    if (count === undefined) return make("td", {}, "–"); // nodes of earlier releases do not tell
+    if (count === undefined) return make("td", {}, "–");
     return make("td", { class: count < cluster.partitions ? "bad" : "good" }, `${Math.floor((100 * count) / cluster.partitions)}%`);
   };
+  setText($("available-title"), cluster.region ? `Availability in ${cluster.region}` : "Availability");
   fill($("available").tBodies[0], ...["ordinary", "atomic"].map((kind) =>
     make("tr", {}, make("th", { scope: "row" }, kind), share(available[kind]?.read), share(available[kind]?.write))));
   fill($("regions"), ...regions.map((region) => make("p", { class: region.hosts && !region.ready ? "bad" : "hint" }, `${region.text}.`)));
@@ -137,7 +175,7 @@ function showOverview({ available_partitions: available, cluster, regions }) {
 }
 
 function word(node) {
-  if (!node.answers) return "not responding";
+  if (!node.answers) return node.unasked ? "unknown" : "not responding";
   return node.slow ? "slow" : node.status;
 }
 
@@ -152,15 +190,16 @@ function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** Show the requests since the state `first`. Without one, nothing is known of them. */
 function showRequests(state, first, names) {
-  const seconds = state.time - first.time;
+  const seconds = first && state.time - first.time;
   const rows = KINDS.map((kind) => [kind, names.map((name) => between(state, first, name, [kind])).reduce(plus, [])]);
   fill(
     $("requests").tBodies[0],
     ...rows.map(([kind, buckets]) =>
       make("tr", { class: total(buckets) ? "" : "idle" },
         make("th", { scope: "row" }, kind.replace("-", " ")),
-        make("td", {}, rate(total(buckets) / seconds)),
+        make("td", {}, rate(seconds && total(buckets) / seconds)),
         ...[0.5, 0.99, 0.999].map((share) => make("td", {}, duration(quantile(buckets, share))))),
     ),
   );
@@ -173,7 +212,7 @@ function showRequests(state, first, names) {
     }
   }
   const said = [...errors].map(([code, count]) => `${count} × ${code}`).join(", ");
-  $("errors").textContent = said ? `Errors in the last ${Math.round(seconds)} s: ${said}` : "No recent errors.";
+  setText($("errors"), first ? `Errors in the last ${Math.round(seconds)} s: ${said || "none"}` : "");
 }
 
 function showHosts(hosts, state, last, first, seconds) {
@@ -181,8 +220,8 @@ function showHosts(hosts, state, last, first, seconds) {
   for (const { name, nodes } of hosts) {
     if (!charts.has(name)) charts.set(name, newTrend());
     const since = (before) => nodes.map((node) => between(state, before, node.name)).reduce(plus, []);
-    const knows = nodes.some((node) => node.answers && node.requests); // a node of release 0.1 tells no figures
-    if (seconds) extend(charts.get(name), knows ? total(since(last)) / seconds : null, since(first));
+    const knows = seconds && nodes.some((node) => node.requests && requestsOf(last, node.name));
+    extend(charts.get(name), knows ? total(since(last)) / seconds : null, knows ? since(first) : []);
   }
   $("nodes").classList.toggle("many", hosts.length > CHARTED_MAX);
   const cards = hosts.map((host, number) => hostCard(host, number, state));
@@ -215,7 +254,7 @@ function hostCard({ name, nodes }, number, state) {
         make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart(rows.times, [rows.rates], "Requests per second")),
         make("div", {}, make("dt", {}, "p50 / p99.9"), make("dd", {}, `${duration(p50)} / ${duration(p999)}`), chart(rows.times, [rows.p999s, rows.p50s], "p99.9 and p50"))),
       make("p", { class: "stored" }, storedText(responding, state.cluster)));
-  } else {
+  } else if (!state.failure) {
     const kept = state.nodes.flatMap((other) => other.hints).filter((hint) => hostOf.get(hint.target) === name);
     card.append(make("p", { class: "stored" }, `Other nodes hold ${counted(total(kept.map((hint) => hint.count)), "hint")} for it.`));
   }
@@ -229,7 +268,7 @@ function workerChip(node) {
 
 /** Say what the nodes of a host store. They usually share a disk, so their free space is not added up. */
 function storedText(nodes, cluster) {
-  const partitions = total(nodes.map((node) => node.stored_partitions ?? node.seats)); // releases up to 0.2.0 report only seats
+  const partitions = total(nodes.map((node) => node.stored_partitions));
   const parts = [counted(Math.min(partitions, cluster.partitions), "partition"), size(total(nodes.map((node) => node.bytes)))];
   const free = nodes.flatMap((node) => (node.disk ? [node.disk.free] : []));
   if (free.length) parts.push(`${size(Math.min(...free))} free`);
@@ -238,146 +277,59 @@ function storedText(nodes, cluster) {
 
 // ---- a key
 
-const PLACES = ["1st", "2nd", "3rd"];
-const decoder = new TextDecoder("utf-8", { fatal: true });
-
-/** Return a value as text, or what kind of value it is. */
-function text(version) {
-  const bytes = Uint8Array.from(atob(version.base64), (letter) => letter.charCodeAt(0));
-  try {
-    const whole = decoder.decode(bytes);
-    return whole.length > VALUE_SHOWN ? `${whole.slice(0, VALUE_SHOWN)}…` : whole || "(empty)";
-  } catch {
-    return `${size(bytes.length)} of binary data`;
-  }
+function showLookup() {
+  const frame = lookup?.show($("found"), shown?.cluster);
+  if (!frame) return ring.hideKey();
+  const { partitions } = shown.cluster;
+  const marks = frame.nodes.map(({ name, level }, i) => ({ name: hostOf.get(name), label: level === "fallback" ? "+" : String(i + 1), kind: level }));
+  ring.showKey(frame.partition / partitions, (frame.partition + 1) / partitions, marks);
 }
 
-/** Say what a node has of the key: a sentence, and whether it is the same as what a read finds. */
-function has(here, current) {
-  if (here === undefined) return ["not responding", "down"];
-  if (here === null) return ["unknown: an older release, or a corrupt copy", "other"];
-  const ids = here.versions.filter((version) => version.size !== null).map((version) => version.id);
-  const same = ids.length === current.length && ids.every((id) => current.includes(id));
-  if (here.versions.length === 0) return current.length ? ["has nothing yet", "other"] : ["has nothing", "same"];
-  if (ids.length === 0) return [current.length ? "has a tombstone" : "deleted", same ? "same" : "other"];
-  if (same) return [ids.length > 1 ? `the same ${ids.length} versions` : "the same version", "same"];
-  return [ids.some((id) => current.includes(id)) ? "has some of the versions" : "has an older version", "other"];
+/** Ask for the key that is shown. While the cluster's state is unknown, so is that of the key. */
+async function refreshLookup() {
+  if (cannotAsk) lookup?.fail(cannotAsk);
+  else if (shown) await lookup?.refresh();
+  showLookup();
 }
 
-/** Show the ordinary key, the atomic key of the same name and its items: whichever exist, or else the first. */
-function showFound(found) {
-  const exists = found.atomic || found.items.some((items) => !items.error);
-  const ordinary = !exists || found.error || found.versions.length;
-  if (!ordinary && [found.atomic, ...found.items].every((it) => (it?.partition ?? null) === null)) ring.hideKey();
-  const items = found.items.flatMap(describeItems); // first, so that the ring frames the key itself if it has a value
-  fill($("found"), ...(found.atomic ? describe(found.atomic, true) : []), ...(ordinary ? describe(found, false) : []), ...items);
-}
-
-/** Frame the items of a key in the ring, and return the elements that list the first of them. */
-function describeItems(items) {
-  const kind = items.atomic ? "Atomic items" : "Items";
-  if (items.error) return [make("p", { class: "hint" }, `${kind} cannot be read now: ${items.error}`)];
-  const { partitions, replicas } = history.at(-1).cluster;
-  const names = items.preference.slice(0, replicas);
-  const notes = items.more && !items.counter?.counts ? ["There may be more: dynafast items KEY lists them all."] : [];
-  if (items.partition !== null) {
-    const marks = names.map((name, i) => ({ name: hostOf.get(name), label: String(i + 1), kind: "same" }));
-    ring.showKey(items.partition / partitions, (items.partition + 1) / partitions, marks);
-    notes.push(`The items are in partition ${items.partition} of ${partitions}, on ${names.join(", ")}.`);
-  }
-  if (items.counter?.counts) {
-    const counts = items.counter.counts.map(({ count, window }) =>
-      make("li", {}, make("code", {}, count), make("small", {}, window ? `in the present window of ${window} s` : "in total")));
-    return [make("h3", {}, "Counter"), make("ul", { class: "values" }, ...counts), make("p", { class: "hint" }, notes.join(" "))];
-  }
-  if (items.counter) notes.unshift(`These belong to a counter, which cannot be read now: ${items.counter.error}.`);
-  const rows = items.first.map(({ name, values }) =>
-    make("li", {}, make("code", {}, text(name)), ...values.map((value) => make("code", {}, text(value)))));
-  return [make("h3", {}, kind), make("ul", { class: "values" }, ...rows), make("p", { class: "hint" }, notes.join(" "))];
-}
-
-/** Frame a key in the ring, and return the elements that describe it. */
-function describe(found, atomic) {
-  const replicas = history.at(-1).cluster.replicas;
-  const current = (found.versions ?? []).map((version) => version.id);
-  const rows = found.preference.map((name, i) => {
-    const here = found.here[name];
-    const [says, kind] = has(here, current);
-    return { name, i, here, says, kind, mine: i < replicas, keeps: here?.hints ?? [] };
-  });
-  const shown = rows.filter((row) => row.mine || row.keeps.length || row.here?.versions.length);
-  const { partitions } = history.at(-1).cluster;
-  const placed = found.partition !== null;
-  if (placed) ring.showKey(
-    found.partition / partitions,
-    (found.partition + 1) / partitions,
-    shown.map((row) => ({ name: hostOf.get(row.name), label: row.mine ? String(row.i + 1) : "+", kind: row.mine ? row.kind : "fallback" })),
-  );
-  const note = (version) => (atomic ? `version ${version.version}` : `written ${new Date(version.time * 1000).toLocaleString()}`);
-  const values = (found.versions ?? []).map((version) => make("li", {}, make("code", {}, text(version)), make("small", {}, note(version))));
-  let title = values.length > 1 ? `${values.length} concurrent versions (siblings)` : values.length ? "Value" : "No value";
-  if (atomic) title = "Atomic value";
-  if (found.error) title = `${atomic ? "The atomic key cannot" : "Cannot"} be read now: ${found.error}`;
-  return [
-    make("h3", {}, title),
-    make("ul", { class: "values" }, ...values),
-    make("ol", { class: "replicas" },
-      ...shown.map((row) =>
-        make("li", { class: row.mine ? row.kind : "fallback" },
-          make("b", {}, row.name),
-          make("span", {}, row.mine ? (PLACES[row.i] ?? `${row.i + 1}th`) : "stands in"),
-          make("span", {}, row.keeps.length ? `${row.says}, kept for ${row.keeps.join(", ")}` : row.says)))),
-    make("p", { class: "hint" }, placed ? `The key is in partition ${found.partition} of ${partitions}.` : "This token may not inspect its replicas."),
-  ];
-}
-
-async function find() {
-  if (asked === null || !history.length) return; // the first refresh will search
-  const key = asked;
-  const response = await fetch(`key?${new URLSearchParams({ key })}`, { signal: AbortSignal.timeout(ANSWER_MS) });
-  const found = await response.json();
-  if (asked !== key) return; // another key was typed meanwhile
-  if (response.ok) showFound(found);
-  else fill($("found"), make("p", { class: "hint" }, found.error.message));
+function find(key) {
+  $("key").value = key;
+  lookup = new Lookup(key);
+  showLookup();
+  refreshLookup();
 }
 
 $("find").addEventListener("submit", (event) => {
   event.preventDefault();
-  asked = $("key").value;
-  location.hash = encodeURIComponent(asked);
-  find().catch(complain);
+  find($("key").value);
+  location.hash = encodeURIComponent(lookup.key);
 });
 $("key").addEventListener("input", () => {
   if ($("key").value !== "") return;
-  asked = null;
+  lookup = null;
   ring.hideKey();
   fill($("found"));
 });
 
 // ---- the loop
 
-function complain(error) {
-  $("health").className = "bad";
-  setText($("health"), error.said ?? "dynafast web is not responding. Retrying …");
+async function refreshCluster() {
+  const outcome = document.hidden ? PAUSED : await ask(`cluster?ring=${shown?.ring ?? ""}`);
+  cannotAsk = outcome.failure;
+  showCluster(outcome);
+  refreshLookup();
 }
 
-async function look() {
-  const response = await fetch(`cluster?ring=${history.at(-1)?.ring ?? ""}`, { signal: AbortSignal.timeout(ANSWER_MS) });
-  const state = await response.json();
-  if (!response.ok) throw Object.assign(new Error("refused"), { said: state.error.message });
-  show(state);
-  await find();
+async function refreshTop() {
+  showTop(cannotAsk ? { failure: cannotAsk } : await ask("top"));
 }
 
-async function lookAtTop() {
-  const response = await fetch("top", { signal: AbortSignal.timeout(ANSWER_MS) });
-  if (response.ok) showTop(await response.json());
-  else hideTop();
-}
-
-async function repeat(step, onError) {
-  if (!document.hidden) await step().catch(onError);
-  setTimeout(repeat, PERIOD_MS, step, onError);
+async function repeat(step) {
+  try {
+    await step();
+  } finally {
+    setTimeout(repeat, PERIOD_MS, step);
+  }
 }
 
 /** Search for the key in the address. One that is not percent-encoded, like "50%", is taken literally. */
@@ -388,10 +340,10 @@ function followHash() {
   } catch (error) {
     if (!(error instanceof URIError)) throw error;
   }
-  if (key && key !== asked) $("key").value = asked = key;
+  if (key && key !== lookup?.key) find(key);
 }
 
 addEventListener("hashchange", followHash);
 followHash();
-repeat(look, complain);
-repeat(lookAtTop, hideTop);
+repeat(refreshCluster);
+repeat(refreshTop);
