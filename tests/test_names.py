@@ -10,10 +10,10 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 466),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 456),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
-    (r"folders?", "directory", 256),
+    (r"folders?", "directory", 255),
     (r"damage[ds]?", "corrupt", 30),
     (r"processors?", "core, CPU", 8),
     (r"figures", "metrics", 3),
@@ -21,12 +21,12 @@ RETIRED = [
     (r"(a|the|each|every|one|log s) flush(es)?", "sync, unless a memtable is written", 15),
     (r"repeated (put|write|request)s?", "retry", 1),
     (r"hybrid times?", "timestamp", 18),
-    (r"rooms?", "layer, budget, free space", 139),
+    (r"rooms?", "layer, budget, free space", 137),
     (r"withdr[ae]wn?s?", "revoke", 51),
     (r"fencing numbers?", "fencing token", 1),
     (r"stor(y|ies)", "scenario", 179),
     (r"broken rules?", "injected bug", 6),
-    (r"live page", "dashboard", 4),
+    (r"live page", "dashboard", 2),
     (r"c[ao]mes? to rest", "converge", 12),
     (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 64),
 ]

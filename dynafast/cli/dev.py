@@ -8,22 +8,27 @@ from pathlib import Path
 import click
 
 from dynafast.address import DEFAULT_ADDRESS, parse_address
-from dynafast.cli import dynamodb, web
+from dynafast.cli import web
 from dynafast.cli.addresses import at_option, check_nodes
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import note, warn
 from dynafast.config import OPTIONS
 from dynafast.paths import with_home
 from dynafast.testing.dev import DevCluster, Ports
-from dynafast.testing.remote import Remote, request
+from dynafast.testing.processes import ClusterError
+from dynafast.testing.remote import request, serve
 
 NODES_MAX = 32
 REDIS_PORT = 6379
+
+# By itself the gateway has port 8000, as DynamoDB Local does. Here that would be in the way of the user's own site.
+GATEWAY_PORT = 7481
+
 USUAL_PORTS = Ports(
     first_node=DEFAULT_ADDRESS.port,
     redis=REDIS_PORT,
     dashboard=parse_address(web.LISTEN).port,
-    gateway=parse_address(dynamodb.LISTEN).port,
+    gateway=GATEWAY_PORT,
 )
 
 
@@ -44,8 +49,10 @@ def dev(ctx: click.Context, *, data: Path | None, nodes: int | None, regions: st
     """Run a local cluster for development, until Ctrl-C.
 
     It has three nodes from port 7411 on, and a port for Redis clients, 6379. If their packages are installed, it also
-    has the dashboard on port 7480, and DynamoDB's API on port 8000. A port that is taken is replaced by a free one.
-    Everything listens on 127.0.0.1 only.
+    has the dashboard on port 7480, and DynamoDB's API on port 7481. A port that is taken is replaced by a free one.
+    Everything listens on 127.0.0.1 only. The change feed is on, and keeps an hour.
+
+    The exit status is 4 if a server has failed and was not started again.
     """
     if ctx.invoked_subcommand is not None:
         if data or nodes or regions or free_ports:
@@ -55,12 +62,14 @@ def dev(ctx: click.Context, *, data: Path | None, nodes: int | None, regions: st
     names = [] if regions is None else OPTIONS["regions"].parse("--regions", regions).split(",")
     cluster = DevCluster(nodes, names, data and with_home(data), Ports() if free_ports else USUAL_PORTS)
     _interrupt_on_signals()
-    with suppress(KeyboardInterrupt), cluster, Remote(cluster) as remote:
+    with suppress(KeyboardInterrupt), cluster:
         for port in cluster.taken_ports:
             warn(f"port {port} is taken, so a free one is used instead")
         _describe(cluster, is_kept=data is not None)
         click.echo(f"ready in {time.monotonic() - began:.1f} s. Ctrl-C stops everything.")
-        remote.serve(lambda sentence: note(f"dynafast: {sentence}"))
+        serve(cluster, lambda sentence: note(f"dynafast: {sentence}"))
+    if cluster.failures:
+        raise ClusterError(". ".join(cluster.failures.values()))
 
 
 def _interrupt_on_signals() -> None:

@@ -1,7 +1,6 @@
 """`Cluster`: starts nodes and gateways, waits until they agree, and ends them."""
 
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
@@ -19,7 +18,8 @@ from dynafast.client.maps.options import Quorums
 from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
 from dynafast.testing.network import Group, Network, as_nodes, numbered, place_of
-from dynafast.testing.processes import REAPER, ClusterError, Gateway, Node, Server, interrupt_waits
+from dynafast.testing.processes import ClusterError, Gateway, Node, Server
+from dynafast.testing.reaper import Reaper, signals_delayed
 
 POLL_S = 0.02
 DELAY_MAX_S = 10.0
@@ -87,7 +87,7 @@ class Cluster:
         self._keys = keys
         self.authority: Any = None  # of a type whose module only clusters with keys need
         self._token = ""
-        self._reaper: subprocess.Popen[bytes] | None = None
+        self._reaper: Reaper | None = None
         self._has_network = network_faults
         self._network: Network | None = None
 
@@ -341,9 +341,8 @@ class Cluster:
 
     def tell_reaper(self, line: str) -> None:
         """Tell the reaper to end a process group if this process dies ("+ID" and a line end), or not to ("-ID")."""
-        if self._reaper is not None and self._reaper.stdin is not None:
-            self._reaper.stdin.write(line.encode())
-            self._reaper.stdin.flush()
+        if self._reaper is not None:
+            self._reaper.tell(line)
 
     def _differs(self, client: Client, running: list[Node]) -> str | None:
         """Return in what the nodes' views of the cluster still differ; None if they agree."""
@@ -366,13 +365,9 @@ class Cluster:
     def _start(self) -> None:
         if self._folder is not None:
             raise ClusterError("the cluster is already running")
-        with interrupt_waits():
+        with signals_delayed():
             self._folder = self._kept or Path(tempfile.mkdtemp(prefix="dynafast-"))
-            self._reaper = subprocess.Popen(  # noqa: S603 - a fixed program
-                [sys.executable, "-I", "-S", "-c", REAPER, "" if self._kept else str(self._folder)],
-                stdin=subprocess.PIPE,
-                start_new_session=True,
-            )
+            self._reaper = Reaper(None if self._kept else self._folder)
             if self._has_network:
                 self._network = Network()
                 self.tell_reaper(f"+{self._network.process.pid}\n")
@@ -383,11 +378,10 @@ class Cluster:
 
     def _start_servers(self) -> None:
         self._new_node(self._creation).start()
-        self._start_together(self._size - 1)
+        self._start_together([self._new_node(()) for _ in range(self._size - 1)])
 
-    def _start_together(self, count: int) -> None:
-        """Start so many more nodes at the same time, and return when they are ready."""
-        nodes = [self._new_node(()) for _ in range(count)]
+    def _start_together(self, nodes: list[Node]) -> None:
+        """Start nodes at the same time, and return when they are ready."""
         for node in nodes:
             node.launch()
         for node in nodes:
@@ -427,17 +421,20 @@ class Cluster:
         return node
 
     def _end(self) -> None:
-        for node in self._started:
-            node.kill()
-        if self._network is not None:
-            self._network.close()
-            self.tell_reaper(f"-{self._network.process.pid}\n")
-            self._network = None
-        if self._reaper is not None and self._reaper.stdin is not None:
-            self._reaper.stdin.close()
-            self._reaper.wait()
-        if self._folder is not None and self._kept is None:
-            shutil.rmtree(self._folder, ignore_errors=True)
+        # A forked child that exits passes through its parent's ``with`` statement. The cluster is not its to end.
+        if self._reaper is not None and self._reaper.is_inherited:
+            return
+        with signals_delayed():
+            for server in self._started:
+                server.kill()
+            if self._network is not None:
+                self._network.close()
+                self.tell_reaper(f"-{self._network.process.pid}\n")
+                self._network = None
+            if self._folder is not None and self._kept is None:
+                shutil.rmtree(self._folder, ignore_errors=True)
+            if self._reaper is not None:
+                self._reaper.dismiss()
         self.nodes, self._started, self._count, self._folder, self._reaper = [], [], 0, None, None
 
 

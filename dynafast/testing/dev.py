@@ -4,17 +4,18 @@ import fcntl
 import json
 import os
 import signal
-import socket
-from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from importlib.util import find_spec
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from dynafast.address import parse_address
 from dynafast.children import python_command
+from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError
 from dynafast.testing.cluster import Cluster
+from dynafast.testing.ports import HOST, Claims
 from dynafast.testing.processes import ClusterError, Gateway, Node, Server
 
 NODES_PER_REGION = 3
@@ -41,9 +42,9 @@ class Shape(NamedTuple):
     """What a data directory remembers of its cluster.
 
     Attributes:
-        nodes: their number.
+        nodes: how many have been given a name.
         regions: their names.
-        ports: those of the nodes that have joined so far.
+        ports: those of the nodes that have joined so far; 0 for one that has left or was removed.
     """
 
     nodes: int
@@ -73,6 +74,8 @@ class DevCluster(Cluster):
     Attributes:
         dashboard, gateway: these servers; None if their packages are not installed.
         taken_ports: those of *ports* that other programs use. Free ports have replaced them.
+        claims: the ports that it has.
+        failures: a sentence about each server that has failed and was not started again, by its name.
 
     Raises:
         ConfigError: *data* holds something else or a cluster of another shape, or is in use.
@@ -80,12 +83,26 @@ class DevCluster(Cluster):
 
     def __init__(self, nodes: int | None, regions: Sequence[str], data: Path | None, ports: Ports) -> None:
         self._shape = _choose_shape(nodes, list(regions), data)
-        super().__init__(self._shape.nodes, regions=self._shape.regions, options=["--feed", FEED], folder=data)
+        options = ["--feed", FEED, "--if-removed", "halt"]
+        super().__init__(self._shape.nodes, regions=self._shape.regions, options=options, folder=data)
         self.dashboard: Dashboard | None = None
         self.gateway: Gateway | None = None
         self.taken_ports: list[int] = []
+        self.claims = Claims()
+        self.failures: dict[str, str] = {}
+        self._wanted = nodes
         self._ports = ports
         self._lock = ExitStack()
+
+    def __enter__(self) -> Self:
+        """Start the cluster. If a node turns out to be no member any more, start again without it."""
+        while True:
+            former_count = self._shape.ports.count(0)
+            try:
+                return super().__enter__()
+            except ClusterError:
+                if self._shape.ports.count(0) == former_count:
+                    raise
 
     @property
     def servers(self) -> list[Server]:
@@ -94,32 +111,49 @@ class DevCluster(Cluster):
 
     @property
     def local_addresses(self) -> list[str]:
-        """The addresses for a client. With regions, it belongs to the first."""
-        nodes = self.region(self._regions[0]) if self._regions else self.nodes
-        return [node.address for node in nodes]
+        """The addresses for a client. With regions, it belongs to that of the first node."""
+        return [node.address for node in self.nodes if self.region_of(node) == self.region_of(self.nodes[0])]
 
     def region_of(self, node: Node) -> str | None:
         """Return the region of a node; None in a cluster without regions."""
         return self._zones.get(node.name)
 
-    def named(self, names: Sequence[str]) -> list[Node]:
-        """Return the nodes with these names, or in these regions. Raises ConfigError for any other name."""
-        known = [*(node.name for node in self.nodes), *self._regions]
-        for name in names:
-            if name not in known:
-                raise ConfigError(f"{name!r} is not part of this cluster: choose from {', '.join(known)}")
-        return [node for node in self.nodes if node.name in names or self.region_of(node) in names]
+    def named(self, name: str) -> list[Node]:
+        """Return the node with this name, or those of this region. Raises ConfigError if there are none."""
+        if nodes := [node for node in self.nodes if name in (node.name, self.region_of(node))]:
+            return nodes
+        known = [*(node.name for node in self.nodes), *dict.fromkeys(filter(None, map(self.region_of, self.nodes)))]
+        raise ConfigError(f"{name!r} is not part of this cluster: choose from {', '.join(known)}")
+
+    def exits(self) -> Iterator[str]:
+        """Yield a sentence about each server that has ended by itself since the last call."""
+        for server in self._started:
+            if server._process is None or server.running:
+                continue
+            status = server.wait()
+            if status in (0, os.EX_CONFIG):
+                sentence = f"{server.name} has left the cluster, or was stopped"
+            else:
+                sentence = self.failures[server.name] = f"{server.name} has exited with status {status}"
+                sentence += f". Its log is {server._log_path}"
+            yield sentence + (". Redis clients have no port without it" if server is self.nodes[0] else "")
 
     def _start(self) -> None:
+        self.taken_ports.clear()
+        self.failures.clear()
         if self._kept is not None:
             self._occupy(self._kept)
         super()._start()
         for server in (self.dashboard, self.gateway):
             if server is not None:
                 server.await_ready()
+        joined = [parse_address(node.address).port for node in self.nodes if _index(node) >= len(self._shape.ports)]
+        self._remember(self._shape._replace(ports=[*self._shape.ports, *joined]))
+
+    def _remember(self, shape: Shape) -> None:
+        self._shape = shape
         if self._kept is not None:
-            ports = [parse_address(address).port for address in self.addresses]
-            _save_shape(self._kept, self._shape._replace(ports=ports))
+            _save_shape(self._kept, shape)
 
     def _occupy(self, data: Path) -> None:
         """Lock the data directory, and mark it as ours."""
@@ -135,64 +169,82 @@ class DevCluster(Cluster):
             raise ConfigError(f"--data {data}: {error.strerror}") from error
 
     def _new_node(self, options: Sequence[str], replace: str | None = None) -> Node:
-        index = len(self.nodes)
-        if index == 0:
-            options = [*options, "--redis", f"127.0.0.1:{self._port_for(self._ports.redis)}"]
+        if not self.nodes:
+            options = [*options, "--redis", f"{HOST}:{self._claim(self._ports.redis)}"]
+        usual = self._ports.first_node and self._ports.first_node + len(self.nodes)
         node = super()._new_node(options, replace)
-        port = self._port_for(self._ports.first_node + index) if self._ports.first_node else 0
-        if index < len(self._shape.ports):
+        if _index(node) < len(self._shape.ports):
             # Its peers find it soonest at its old port. In any case, the next nodes must know its address at once.
-            port = port or _bindable(self._shape.ports[index]) or _bindable(0)
-            node.address = f"127.0.0.1:{port}"
-        node._first_port = port
+            self._shape.ports[_index(node)] = port = self._claim(usual, self._shape.ports[_index(node)])
+            node.address = f"{HOST}:{port}"
+        else:
+            node._first_port = self._claim(usual)
         return node
+
+    def _claim(self, usual: int, former: int = 0) -> int:
+        port = self.claims.claim(usual, former)
+        if usual not in (0, port):
+            self.taken_ports.append(usual)
+        return port
 
     def _start_servers(self) -> None:
         if self._shape.ports:
-            # A node that restarts waits for its peers, so those of the last run must start together.
-            self._start_together(len(self._shape.ports))
-            self._start_together(self._size - len(self.nodes))
+            self._resume()
         else:
             super()._start_servers()
-        self._pin_redis_port()
+        self._grow()
         self._launch_web_servers()
 
-    def _pin_redis_port(self) -> None:
-        """Let a restart of the first node bring back the same Redis port, even if the system has chosen it."""
-        first = self.nodes[0]
-        options = list(first.options)
-        options[options.index("--redis") + 1] = str(first.redis)
-        first.options = tuple(options)
+    def _resume(self) -> None:
+        """Start the members of the last run. They must start together, since a node that restarts waits for peers."""
+        for port in self._shape.ports:
+            if port:
+                self._new_node(())
+            else:
+                self._count += 1
+        self._start_together(self.nodes)
+        self.wait_until_up()
+
+    def _grow(self) -> None:
+        """Add the nodes that were asked for, now or in a run that ended before they had joined."""
+        present = len(self.nodes) + self._shape.nodes - self._count
+        missing = (self._wanted or present) - present
+        if missing < 0:
+            raise ConfigError(
+                f"the cluster in {self._kept} has {present} nodes: leave out --nodes, or choose another directory"
+            )
+        self._remember(self._shape._replace(nodes=self._shape.nodes + missing))
+        self._start_together([self._new_node(()) for _ in range(self._shape.nodes - self._count)])
+
+    def _differs(self, client: Client, running: list[Node]) -> str | None:
+        for node in self.nodes:
+            if not node.running:
+                raise node._error(f"exited with status {node.exit_status} while the cluster started")
+        return super()._differs(client, running)
 
     def _launch_web_servers(self) -> None:
         """Launch the dashboard and the gateway, which then start while the nodes settle."""
+        at = ["--at", ",".join(self.local_addresses)]
         if all(map(find_spec, DASHBOARD_PACKAGES)):
-            self.dashboard = Dashboard(self, "dashboard", ["--at", ",".join(self.addresses)], folder="dashboard")
+            self.dashboard = Dashboard(self, "dashboard", at, folder="dashboard")
             self._launch(self.dashboard, self._ports.dashboard)
         if all(map(find_spec, GATEWAY_PACKAGES)):
-            at = ["--at", ",".join(self.local_addresses)]
             self.gateway = Gateway(self, "gateway", at, ca=None, access_key="unused")
             self._launch(self.gateway, self._ports.gateway)
 
     def _launch(self, server: Server, port: int) -> None:
-        server._first_port = self._port_for(port)
+        server._first_port = self._claim(port)
         self._started.append(server)
         server.launch()
 
-    def _port_for(self, wanted: int) -> int:
-        """Return the port *wanted* if it is free, or else 0, for which the system chooses one."""
-        if wanted and not _bindable(wanted):
-            self.taken_ports.append(wanted)
-            return 0
-        return wanted
-
     def _end(self) -> None:
-        try:
+        with ExitStack() as last:
+            last.push(self._lock)
+            last.callback(self.claims.release)
+            last.callback(super()._end)
             if self._kept is not None:
                 self._stop_cleanly()
-        finally:
-            super()._end()
-            self._lock.close()
+                self._forget_former_members()
 
     def _stop_cleanly(self) -> None:
         """Let all nodes close their stores at the same time. One that takes too long is killed afterwards."""
@@ -200,18 +252,29 @@ class DevCluster(Cluster):
         for node in running:
             node.resume()
             node._signal(signal.SIGTERM)
-        with suppress(ClusterError):
-            for node in running:
-                node.wait()
+        for node in running:
+            try:
+                # A node that is still starting dies of the signal.
+                is_clean = node.wait() in (0, os.EX_CONFIG, -signal.SIGTERM)
+            except ClusterError:
+                is_clean = False
+            if not is_clean:
+                self.failures[node.name] = f"{node.name} did not stop cleanly. Its log is {node._log_path}"
+
+    def _forget_former_members(self) -> None:
+        if former := {_index(node) for node in self.nodes if is_former(node)}:
+            ports = [0 if index in former else port for index, port in enumerate(self._shape.ports)]
+            self._remember(self._shape._replace(ports=ports))
 
 
-def _bindable(port: int) -> int:
-    """Return *port* if a server could listen on it now, and else 0. For port 0, return any such port."""
-    try:
-        with socket.create_server(("127.0.0.1", port)) as server:
-            return int(server.getsockname()[1])
-    except OSError:
-        return 0
+def is_former(node: Node) -> bool:
+    """Whether a node has said that it has left or was removed. That is the exit status of ``--if-removed halt``."""
+    return node.exit_status == os.EX_CONFIG
+
+
+def _index(node: Node) -> int:
+    """Return the place of a node in `Shape.ports`."""
+    return int(node.name.removeprefix("n")) - 1
 
 
 def _save_shape(data: Path, shape: Shape) -> None:
@@ -221,7 +284,7 @@ def _save_shape(data: Path, shape: Shape) -> None:
 
 
 def _choose_shape(nodes: int | None, regions: list[str], data: Path | None) -> Shape:
-    """Return the shape that was asked for. A cluster that exists may grow, but cannot change otherwise."""
+    """Return the shape of the cluster that exists, or else the one that was asked for."""
     saved = None if data is None else _saved_shape(data)
     if saved is None:
         shape = Shape(nodes or NODES_PER_REGION * max(1, len(regions)), regions, [])
@@ -231,11 +294,7 @@ def _choose_shape(nodes: int | None, regions: list[str], data: Path | None) -> S
     if regions and regions != saved.regions:
         has = f"the regions {','.join(saved.regions)}" if saved.regions else "no regions"
         raise ConfigError(f"the cluster in {data} has {has}: leave out --regions, or choose another directory")
-    if nodes is not None and nodes < saved.nodes:
-        raise ConfigError(
-            f"the cluster in {data} has {saved.nodes} nodes: leave out --nodes, or choose another directory"
-        )
-    return saved._replace(nodes=nodes or saved.nodes)
+    return saved
 
 
 def _saved_shape(data: Path) -> Shape | None:

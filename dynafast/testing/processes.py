@@ -1,41 +1,21 @@
-"""The processes of a test cluster: nodes, gateways, and the reaper.
+"""The processes of a test cluster: nodes and gateways."""
 
-All processes and directories are removed at the end, even if the test process is killed. For that, a small extra
-process, the reaper, reads from a pipe that the test process holds. When the test process dies, the pipe closes, and the
-reaper kills the nodes and removes the directory. (Linux can also send a signal to a child whose parent dies. But that
-signal is sent as soon as the thread ends that started the child.)
-"""
-
-import contextlib
 import os
 import selectors
 import shutil
 import signal
 import subprocess
-import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
 from dynafast.children import python_command
 from dynafast.errors import DynafastError
+from dynafast.testing.reaper import signals_delayed
 
 STOP_TIMEOUT_S = 15.0
 LAST_WORDS_LINES = 20
-
-REAPER = """
-import os, shutil, signal, sys
-groups = set()
-for line in sys.stdin:
-    (groups.add if line[0] == "+" else groups.discard)(int(line[1:]))
-for group in groups:
-    try:
-        os.killpg(group, signal.SIGKILL)
-    except ProcessLookupError:
-        pass
-shutil.rmtree(sys.argv[1], ignore_errors=True)
-"""
 
 
 class ClusterError(DynafastError):
@@ -59,11 +39,13 @@ class Server:
     def __init__(self, cluster: _Owner, name: str, options: Sequence[str], *, folder: str) -> None:
         self.name = name
         self.folder = cluster.folder / folder
+        self._log_path = self.folder / "log"
         self.address = ""
         self._cluster = cluster
         self.options = tuple(options)
         self._first_port = 0  # any free port
         self._signalled = False
+        self._last_status: int | None = None
         self._variables: dict[str, str] = {}  # of its environment
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -86,10 +68,14 @@ class Server:
         return self._process is not None and self._process.poll() is None
 
     @property
+    def exit_status(self) -> int | None:
+        """The exit status of the node's last process; None while one runs, or if there was none."""
+        return self._last_status if self._process is None else self._process.poll()
+
+    @property
     def log(self) -> str:
         """Everything that the node has written to stderr, from all its starts."""
-        path = self.folder / "log"
-        return path.read_text(errors="replace") if path.exists() else ""
+        return self._log_path.read_text(errors="replace") if self._log_path.exists() else ""
 
     def start(self) -> None:
         """Start the node, for the first time or again, and return when it is ready.
@@ -109,7 +95,7 @@ class Server:
             raise ClusterError(f"{self.name} is already running")
         self._reap()
         self.folder.mkdir(parents=True, exist_ok=True)
-        with (self.folder / "log").open("ab") as log, interrupt_waits():
+        with self._log_path.open("ab") as log, signals_delayed():
             self._process = subprocess.Popen(  # noqa: S603 - the command of dynafast
                 [*self._command(), "--listen", self.address or f"127.0.0.1:{self._first_port}", *self.options],
                 stdin=subprocess.DEVNULL,
@@ -199,12 +185,12 @@ class Server:
             os.killpg(self._process.pid, number)
 
     def _reap(self) -> None:
-        process, self._process = self._process, None
-        if process is not None:
-            process.wait()
-            if process.stdout is not None:
-                process.stdout.close()
-            self._cluster.tell_reaper(f"-{process.pid}\n")
+        if self._process is not None:
+            self._last_status = self._process.wait()
+            if self._process.stdout is not None:
+                self._process.stdout.close()
+            self._cluster.tell_reaper(f"-{self._process.pid}\n")
+            self._process = None
 
     def _error(self, what: str) -> ClusterError:
         last_words = "\n".join(self.log.splitlines()[-LAST_WORDS_LINES:])
@@ -278,20 +264,3 @@ class Gateway(Server):
         self.endpoint = self.boto3_options["endpoint_url"] = self.environment["AWS_ENDPOINT_URL_DYNAMODB"] = words[1]
         self.environment["AWS_ENDPOINT_URL_DYNAMODB_STREAMS"] = self.endpoint
         self.address = self.endpoint.partition("://")[2]
-
-
-@contextlib.contextmanager
-def interrupt_waits() -> Iterator[None]:
-    """Delay Ctrl-C. While a process is being started, it could leave a process that nothing ends."""
-    handler = signal.getsignal(signal.SIGINT)
-    if not callable(handler) or threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    interrupts: list[int] = []
-    signal.signal(signal.SIGINT, lambda number, _: interrupts.append(number))
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGINT, handler)
-        if interrupts:
-            signal.raise_signal(signal.SIGINT)

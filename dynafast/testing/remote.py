@@ -1,8 +1,7 @@
 """How ``dynafast dev kill`` and its variants reach the process that runs the nodes.
 
-That process listens on a Unix socket for each of its nodes, which is named after the node's port. The names are in
-Linux's abstract namespace, so they vanish with the process. They have no permissions, so both sides check the user.
-A connection carries one line of JSON each way.
+That process listens on the Unix sockets with which it claims its ports (`dynafast.testing.ports`). They have no
+permissions, so both sides check the user. A connection carries one line of JSON each way.
 """
 
 import json
@@ -11,22 +10,19 @@ import selectors
 import socket
 import struct
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
-from typing import Any, Self
+from contextlib import suppress
+from typing import Any
 
 from dynafast.address import is_loopback, parse_address
 from dynafast.errors import ConfigError, DynafastError, NotReachedError
-from dynafast.testing.dev import DevCluster
+from dynafast.testing.dev import DevCluster, is_former
+from dynafast.testing.ports import socket_name
 from dynafast.testing.processes import ClusterError, Node
 
 POLL_S = 0.2
 REQUEST_S = 2.0
 RESPONSE_S = 120.0
 LINE_MAX = 1 << 16
-
-
-def _socket_name(address: str) -> str:
-    return f"\0dynafast-dev-{os.getuid()}-{parse_address(address).port}"
 
 
 def _is_same_user(connection: socket.socket) -> bool:
@@ -50,7 +46,7 @@ def _exchange(address: str, message: object) -> Any:
         return None
     with socket.socket(socket.AF_UNIX) as connection, suppress(OSError, ValueError):
         connection.settimeout(RESPONSE_S)
-        connection.connect(_socket_name(address))
+        connection.connect(socket_name(parse_address(address).port))
         if _is_same_user(connection):
             _send(connection, message)
             return _receive(connection)
@@ -63,7 +59,7 @@ def request(addresses: Sequence[str], action: str, names: Sequence[str]) -> list
     Raises:
         NotReachedError: this user runs no such cluster.
         ConfigError: a name is unknown.
-        ClusterError: a node did not start.
+        ClusterError: a node did not start, or there is none to act on.
     """
     for address in addresses:
         response = _exchange(address, [action, list(names)])
@@ -77,60 +73,51 @@ def request(addresses: Sequence[str], action: str, names: Sequence[str]) -> list
     )
 
 
-class Remote:
-    """Serves the requests for a cluster. Use it in a ``with`` statement, which opens and closes its sockets."""
-
-    def __init__(self, cluster: DevCluster) -> None:
-        self._cluster = cluster
-        self._selector = selectors.DefaultSelector()
-        self._sockets = ExitStack()
-
-    def __enter__(self) -> Self:
-        self._sockets.enter_context(self._selector)
-        for address in self._cluster.addresses:
-            listener = self._sockets.enter_context(socket.socket(socket.AF_UNIX))
-            # The name is taken if another cluster's node had this port, and is dead now. Its other names remain.
-            with suppress(OSError):
-                listener.bind(_socket_name(address))
-                listener.listen()
-                self._selector.register(listener, selectors.EVENT_READ, listener)
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._sockets.close()
-
-    def serve(self, report: Callable[[str], None]) -> None:
-        """Serve until interrupted. *report* gets a sentence about each server that ends without a request."""
+def serve(cluster: DevCluster, report: Callable[[str], None]) -> None:
+    """Serve requests until interrupted. *report* gets a sentence about each server that ends unasked."""
+    with selectors.DefaultSelector() as selector:
+        for listener in cluster.claims.listeners:
+            selector.register(listener, selectors.EVENT_READ, listener)
         while True:
-            running = [server for server in self._cluster.servers if server.running]
-            waiting = self._selector.select(POLL_S)
-            for server in running:
-                if not server.running:
-                    report(f"{server.name} has exited with status {server.wait()}. Its log is in the data directory")
+            waiting = selector.select(POLL_S)
+            for sentence in cluster.exits():
+                report(sentence)
             for key, _ in waiting:
                 connection, _ = key.data.accept()
-                with connection, suppress(OSError, ValueError, TypeError):
+                with connection, suppress(OSError, ValueError, TypeError, LookupError):
                     connection.settimeout(REQUEST_S)
                     if _is_same_user(connection):
-                        _send(connection, self._respond(*_receive(connection)))
+                        _send(connection, _respond(cluster, *_receive(connection)))
 
-    def _respond(self, action: str, names: Sequence[str]) -> dict[str, object]:
-        try:
-            return {"done": _ACTIONS[action](self._cluster.named(names))}
-        except DynafastError as error:
-            return {"error": str(error), "is_usage": isinstance(error, ConfigError)}
+
+def _respond(cluster: DevCluster, action: str, names: Sequence[str]) -> dict[str, object]:
+    """Act on the nodes. That fails for a name unless one of its nodes is then as it was asked to be."""
+    act, goal = _ACTIONS[action]
+    try:
+        groups = [cluster.named(name) for name in names]
+        nodes = [node for node in cluster.nodes if any(node in group for group in groups)]
+        states = dict(zip(nodes, act(nodes), strict=True))
+    except DynafastError as error:
+        return {"error": str(error), "is_usage": isinstance(error, ConfigError)}
+    for node in nodes:
+        if node.running:
+            cluster.failures.pop(node.name, None)
+    sentences = [f"{node.name} is {state}" for node, state in states.items()]
+    if all(any(states[node] == goal for node in group) for group in groups):
+        return {"done": sentences}
+    return {"error": f"cannot {action} all of them: {', '.join(sentences)}", "is_usage": False}
 
 
 def _kill(nodes: list[Node]) -> list[str]:
     for node in nodes:
         node.kill()
-    return [f"{node.name} is dead" for node in nodes]
+    return ["dead"] * len(nodes)
 
 
 def _freeze(nodes: list[Node]) -> list[str]:
     for node in nodes:
         node.pause()
-    return [f"{node.name} is {'frozen' if node.running else 'dead'}" for node in nodes]
+    return ["frozen" if node.running else "dead" for node in nodes]
 
 
 def _start(nodes: list[Node]) -> list[str]:
@@ -140,8 +127,13 @@ def _start(nodes: list[Node]) -> list[str]:
     for node in dead:
         node.launch()
     for node in dead:
-        node.await_ready()
-    return [f"{node.name} is running" for node in nodes]
+        try:
+            node.await_ready()
+        except ClusterError:
+            if not is_former(node):
+                raise
+    return ["no member any more" if is_former(node) else "running" for node in nodes]
 
 
-_ACTIONS = {"kill": _kill, "freeze": _freeze, "start": _start}
+# What each action does, which returns the states of the nodes afterwards, and the state that it aims at.
+_ACTIONS = {"kill": (_kill, "dead"), "freeze": (_freeze, "frozen"), "start": (_start, "running")}

@@ -5,7 +5,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
@@ -36,10 +36,13 @@ class Running:
         pid = self.process.pid
         return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
-    def end(self, number):
+    def end(self, number, *, to_all=False):
         """Send a signal, and return the exit status once all children are gone."""
         children = self.children()
         self.process.send_signal(number)
+        for child in children * to_all:
+            with suppress(ProcessLookupError):
+                os.kill(child, number)
         status = self.process.wait(60)
         eventually(lambda: not any(map(is_running, children)), "the children have ended")
         return status
@@ -82,6 +85,8 @@ def test_a_write_outlives_a_killed_node_and_ctrl_c_leaves_nothing(run, monkeypat
         assert run("dev", "kill", "n1").out == b"n1 is dead\n"
         assert len(cluster.children()) == count - 1
         assert run("get", "cart").out == b"milk"
+        refused = run("dev", "freeze", "n1")
+        assert (refused.status, "n1 is dead" in refused.err) == (4, True)
         assert run("dev", "start", "n1").out == b"n1 is running\n"
 
         # The Redis port is back at the same address.
@@ -111,7 +116,7 @@ def test_a_data_directory_keeps_the_data_and_the_shape(run, tmp_path):
         assert run("put", "cart", "milk", "--at", cluster.at).status == 0
         assert "another dynafast dev is using" in run("dev", "--free-ports", "--data", data).err
         assert run("dev", "freeze", "us", "--at", cluster.at).out == b"n2 is frozen\n"
-        assert cluster.end(signal.SIGTERM) == 0
+        assert cluster.end(signal.SIGTERM, to_all=True) == 0
     with dev("--data", data) as cluster:
         assert [name for name in cluster.rows if name.startswith("n")] == ["n1", "n2"]
         assert run("get", "cart", "--at", cluster.at).out == b"milk"
@@ -130,6 +135,41 @@ def test_a_taken_port_is_replaced_and_missing_extras_are_left_out(monkeypatch):
             assert cluster.addresses == [f"127.0.0.1:{ports.first_node}"]
             assert parse_address(cluster.nodes[0].redis).port != ports.redis
             assert cluster.servers == cluster.nodes
+
+
+def test_a_dead_node_keeps_its_ports_from_another_cluster(monkeypatch):
+    monkeypatch.setattr(library, "find_spec", lambda _: None)
+    with DevCluster(1, [], None, Ports()) as first:
+        (node,) = first.nodes
+        ports = Ports(first_node=parse_address(node.address).port, redis=parse_address(node.redis).port)
+        node.kill()
+        with DevCluster(1, [], None, ports) as second:
+            assert second.taken_ports == [ports.redis, ports.first_node]
+            node.start()
+
+
+def test_members_that_have_left_or_were_removed_stay_out(run, tmp_path):
+    data = str(tmp_path / "data")
+    with dev("--data", data, "--nodes", "5") as cluster:
+        at = ("--at", cluster.rows["n2"])
+        assert run("put", "cart", "milk", *at).status == 0
+        assert run("leave", "n1", "--wait", *at).status == 0
+        assert "n1 has left the cluster" in cluster.process.stderr.readline()
+        again = run("dev", "start", "n1", *at)
+        assert (again.status, "n1 is no member any more" in again.err) == (4, True)
+        assert run("dev", "kill", "n3", *at).status == 0
+        eventually(lambda: run("remove", "n3", *at).status == 0, "n3 is removed")
+        assert cluster.end(signal.SIGINT) == 0
+    with dev("--data", data, "--nodes", "4") as cluster:
+        assert [name for name in cluster.rows if name.startswith("n")] == ["n2", "n4", "n5", "n6"]
+        assert run("get", "cart", "--at", cluster.at).out == b"milk"
+        with redis.Redis(*parse_address(cluster.rows["Redis"])) as client:
+            assert client.ping()
+
+        # A server that fails by itself decides the exit status.
+        os.kill(cluster.children()[-1], signal.SIGKILL)
+        assert "has exited with status -9" in cluster.process.stderr.readline()
+        assert cluster.end(signal.SIGINT) == 4
 
 
 def test_a_directory_with_other_files_is_refused(tmp_path):

@@ -106,9 +106,39 @@ with testing.Cluster(): pass
     wait_until(lambda: list(folders.iterdir()) == [], "the directory is gone")
 
 
+FORKING = f"""
+import os, signal, sys
+from dynafast import testing
+testing.COMMAND = (sys.executable, "-c", "{IDLE}; import signal; signal.pause()")
+testing.Cluster.wait_until_up = lambda _: None
+with testing.Cluster(1) as cluster:
+    if not os.fork():
+        sys.exit()  # passes through the with statement
+    os.wait()
+    assert cluster.nodes[0].running and cluster.folder.exists()
+    if not os.fork():
+        sys.stdin.read()  # outlives its parent, as the worker of a pool may
+        os._exit(0)
+    print(cluster.nodes[0].pid, flush=True)
+    if sys.argv[1] == "terminated":
+        os.kill(cluster._reaper._process.pid, signal.SIGTERM)
+        os.kill(os.getpid(), signal.SIGTERM)
+"""
+
+
+@pytest.mark.parametrize(("end", "status"), [("done", 0), ("terminated", -signal.SIGTERM)])
+def test_forked_children_neither_end_the_cluster_nor_keep_it(folders, end, status):
+    command, environment = [sys.executable, "-c", FORKING, end], {**os.environ, "TMPDIR": str(folders)}
+    with subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        node = int(process.stdout.readline())
+        assert process.wait(30) == status
+        wait_until(lambda: not is_alive(node) and list(folders.iterdir()) == [], "all is gone")
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize("place", ["first", "last"])
 def test_interrupt_amid_the_start_of_a_process_leaves_none(
-    monkeypatch: pytest.MonkeyPatch, folders: Path, place: str
+    monkeypatch: pytest.MonkeyPatch, folders: Path, place: str, number: signal.Signals
 ) -> None:
     """Ctrl-C comes when the process is there and its maker does not know it yet."""
     pretend(monkeypatch, "import signal; signal.pause()")
@@ -119,17 +149,18 @@ def test_interrupt_amid_the_start_of_a_process_leaves_none(
         process = start(*arguments, **options)
         started.append(process)
         if len(started) == (1 if place == "first" else 2):  # the reaper, a node
-            signal.raise_signal(signal.SIGINT)
+            signal.raise_signal(number)
         return process
 
     monkeypatch.setattr(subprocess, "Popen", interrupted)
-    before = signal.getsignal(signal.SIGINT)
+    before = signal.signal(number, signal.default_int_handler)
     try:
         with pytest.raises(KeyboardInterrupt), Cluster(1):
             pass
-        assert signal.getsignal(signal.SIGINT) is before
+        assert signal.getsignal(number) is signal.default_int_handler
         assert [process.poll() is None for process in started] == [False] * len(started)
     finally:
+        signal.signal(number, before)
         for process in started:
             process.kill()
             process.wait()
