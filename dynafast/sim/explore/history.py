@@ -47,8 +47,8 @@ class TrialWrite:
 
     @property
     def days(self) -> int:
-        """The TTL in whole days."""
-        return self.ttl_ns // (DAY_S * SECOND)
+        """The TTL in days, rounded, since an update passes on what is left of one."""
+        return round(self.ttl_ns / (DAY_S * SECOND))
 
 
 Shown = dict[TrialWrite, int]  # the write of each value, and the TTL that it had left, in whole days
