@@ -1,6 +1,5 @@
 """What a caller can do about an unavailable read or write, and what that gives up; or about a missing feed."""
 
-import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -39,23 +38,19 @@ class Lack(NamedTuple):
         return {name: value for name, value in self._asdict().items() if value != self._field_defaults[name]}
 
 
-def lack_in(message: str, details: Mapping[str, Any]) -> Lack:
+def lack_in(details: Mapping[str, Any]) -> Lack:
     """Return what an ``unavailable`` response says is lacking."""
-    if told := {name: details[name] for name in Lack._fields if name in details}:
-        return Lack(**told)
-    # Releases up to 0.4.0 tell it only in these words.
-    found = re.match(r"needed \d+ (primaries|synced)", message)
-    return Lack(found[1] if found else "replicas", "all-regions" if " across regions" in message else "")
+    return Lack(**{name: details[name] for name in Lack._fields if name in details})
 
 
 def lacks_primaries(error: UnavailableError) -> bool:
     """Whether there were enough replicas, but too many of them were fallbacks."""
-    return lack_in(str(error.args[0]), error.details).lacks == "primaries"
+    return lack_in(error.details).lacks == "primaries"
 
 
-def lacks_own_replica(message: str, details: Mapping[str, Any]) -> bool:
+def lacks_own_replica(_message: str, details: Mapping[str, Any]) -> bool:
     """Whether an unavailable get says that only fallbacks have responded."""
-    return details.get("needed") == 1 and lack_in(message, details).lacks == "primaries"
+    return details.get("needed") == 1 and lack_in(details).lacks == "primaries"
 
 
 def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
@@ -65,7 +60,7 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
     if op not in (Op.GET, Op.PUT, Op.RANGE, Op.SCAN):
         return ""
     names, cost = (("w", "pw", "dw"), _UNSEEN) if op == Op.PUT else (("r", "pr"), _STALE)
-    lacks, scope = lack_in(str(error.args[0]), error.details)
+    lacks, scope = lack_in(error.details)
     first = "Free disk space" if error.details.get("full") else _RETRY
     if scope == "all-regions":
         first = "Retry when another region can be reached"

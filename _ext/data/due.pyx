@@ -5,7 +5,7 @@ page, a mass expiry would load each block of the store many times, and keep ever
 long as it lasts. So the pages of one time are merged. They are stored in the order of their first keys, and a page is
 *open* from when the merge reaches it until its last item is done. Then it is deleted.
 
-The order only saves work. It is not exact if the open pages exceed their memory, or come from an earlier release.
+The order only saves work. It is not exact if the open pages exceed their memory, or were stored without a position.
 A restart reads the open pages from their beginning again, and a repeated item does no harm.
 
 May not: write.

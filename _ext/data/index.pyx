@@ -12,8 +12,8 @@ their pages have no time, and are read in turn. A key is a candidate only once, 
     "index/c" journal entry (8)                                     the same, with a `label` in the place of each time
     "index/k" hash of an object key (8)                             the key of the page on which it is a candidate
 
-The position is that of the page's first key, so that `DueItems` can merge the pages of one time. Earlier releases leave
-it out. Neither they nor this one read more of a page's key than its time.
+The position is that of the page's first key, so that `DueItems` can merge the pages of one time. Stored pages of earlier
+releases lack it, so no more of a page's key is read than its time.
 """
 
 from dynafast.errors import CorruptRecordError
@@ -207,7 +207,7 @@ cdef class ExpiryIndex:
     def label(self, bytes object_key not None, Record record not None, uint64_t now):
         """Return the timestamp since which a candidate is garbage, with its kind in the lowest bits.
 
-        Earlier releases write 0, which stands for a tombstone of unknown age.
+        Stored pages of earlier releases have 0, which stands for a tombstone of unknown age.
         """
         cdef uint64_t expiry = record.expiry(), since = expiry or newest_time(record)
         cdef bint has_value = has_atomic_value(object_key, record) if is_atomic(object_key) else expiry > 0

@@ -32,9 +32,7 @@ def summarize(result: LoadResult) -> dict[str, Any]:
 
 def counts(found: Found) -> tuple[int, int]:
     """Return the number of requests, and how many of them failed."""
-    if "failed" in found:
-        return found["latency"]["count"] + found["failed"], found["failed"]
-    return found["latency"]["count"], len(found["failures"])  # as release 0.2.0 saved them
+    return found["latency"]["count"] + found["failed"], found["failed"]
 
 
 def missed_targets(found: Found) -> Iterator[str]:

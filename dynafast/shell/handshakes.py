@@ -6,7 +6,7 @@ none. The later steps of a handshake follow at the same rate, so they need no li
 
 Three kinds of waiting connections take turns. Peers have a turn, so a storm of clients cannot cut a node off from its
 cluster. The oldest has one, so everybody gets in eventually. The newest has one, so some callers get in although the
-queue is longer than their timeout. That includes peers of earlier releases, which look like clients.
+queue is longer than their timeout.
 """
 
 from collections import deque

@@ -53,7 +53,7 @@ class DirectoryLock:
 
 @contextmanager
 def rocksdb_lock(path: Path) -> Iterator[None]:
-    """Hold RocksDB's own lock on *path*, the only one that earlier releases and RocksDB's tools take.
+    """Hold RocksDB's own lock on *path*, the only one that RocksDB's tools take.
 
     The database must not be open in this process: closing any descriptor of a file drops the process's lock on it.
 

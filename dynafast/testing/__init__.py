@@ -16,16 +16,13 @@ endpoint for boto3. The marker ``dynafast`` passes them the arguments of `Cluste
 from importlib.util import find_spec
 
 from dynafast.children import python_command
-from dynafast.testing.cluster import POLL_S, Cluster
+from dynafast.testing.cluster import Cluster
 from dynafast.testing.load import run_load, run_load_async
-from dynafast.testing.processes import LAST_WORDS_LINES, STOP_TIMEOUT_S, ClusterError, Gateway, Node
+from dynafast.testing.processes import ClusterError, Gateway, Node
 from dynafast.testing.results import LoadResult
 
 __all__ = [
     "COMMAND",
-    "LAST_WORDS_LINES",
-    "POLL_S",
-    "STOP_TIMEOUT_S",
     "Cluster",
     "ClusterError",
     "Gateway",

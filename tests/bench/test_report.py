@@ -69,7 +69,7 @@ RESULTS: dict[str, dict[str, object]] = {
     "feed": {"rows": [["delay", 120.0, "at most 100", "missed"], ["memory", 9.0, "at most 150", "met"]]},
     "redis-import": {"text": "", "ratio": 0.4},
     "dynamodb-files": {"text": "", "steps": {"export": {"memory_mb": 900}, "import": {"memory_mb": 9}}},
-    "sla": {"failures": ["timeout", "timeout"], "latency": Histogram([(4_000_000, 77)]).json()},
+    "sla": {"failed": 2, "failures": ["timeout", "timeout"], "latency": Histogram([(4_000_000, 75)]).json()},
     "client": {"rows": [["get", 50.0, 100.0, 0.5, 0.6], ["put", 70.0, 100.0, 0.7, 0.6]]},
 }
 

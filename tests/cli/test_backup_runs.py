@@ -10,7 +10,6 @@ import pytest
 import dynafast
 from dynafast import BackupError
 from dynafast.cli import output
-from dynafast.client.calls import Call
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.backups import bucket
 from dynafast.copies.backups.locations import backups_at
@@ -161,16 +160,6 @@ def test_exports_are_private_and_keep_fencing_tokens(run, client, at, tmp_path):
     with (tmp_path / "all.dyn").open("rb") as file:
         assert [row.state().fence for page in ArchiveReader(file).pages() for row in page] == [7]
     assert json.loads((tmp_path / "all.jsonl").read_text())["fence"] == 7
-
-
-def test_an_export_warns_if_the_nodes_do_not_tell_fencing_tokens(run, client, at, tmp_path, monkeypatch):
-    def refuse(*_):
-        raise dynafast.RefusedError("unknown", code="unknown-op")
-
-    client.atomic.put(b"fenced", b"v", fence=7)
-    monkeypatch.setattr(Call, "feed_request", refuse)
-    done = run("export", str(tmp_path / "all.dyn"), "--prefix", "fenced", "--json", *at)
-    assert (done.object["keys"], "fencing tokens" in done.err) == (1, True)
 
 
 def test_runs_succeed_while_different_nodes_are_down(tmp_path):

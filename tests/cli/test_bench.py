@@ -7,12 +7,10 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
-from functools import partial
 
 import pytest
 
 from dynafast.access import Level
-from dynafast.load.target import ordinary_target
 from dynafast.load.workload import WORKLOADS
 from dynafast.testing import Cluster
 from tests.client.server import wait_until
@@ -142,13 +140,6 @@ def test_an_interrupted_search_has_no_result_and_its_warm_up_no_output(bench, cl
     if out:
         found = json.loads(out)
         assert (found["interrupted"], found["met"], found["found_rate"], found["done"] > 0) == (True, False, None, True)
-
-
-@pytest.mark.parametrize("name", ["d", "e"])
-def test_records_are_deleted_where_a_delete_needs_a_context(run, bench, monkeypatch, name):
-    """Without the option overwrite, a node refuses the generator's deletes, as release 0.1 always does."""
-    monkeypatch.setattr("dynafast.load.benchmark.ordinary_target", partial(ordinary_target, overwrite=False))
-    assert run(*bench, "--workload", name).status == 0
 
 
 @pytest.mark.parametrize("name", ["sessions", "counters"])

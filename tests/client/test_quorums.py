@@ -136,7 +136,13 @@ def test_atomic_keys_and_restores_are_offered_no_lower_quorum(survivor: Cluster)
     ("op", "options", "what", "details", "expected"),
     [
         (Op.PUT, {}, "replicas", {"reachable": 1, "full": 2}, "Free disk space, or pass w=1: "),
-        (Op.PUT, {"pw": 2}, "primaries", {"reachable": 0}, "Retry when more nodes are up, or do without pw: "),
+        (
+            Op.PUT,
+            {"pw": 2},
+            "primaries",
+            {"reachable": 0, "lacks": "primaries"},
+            "Retry when more nodes are up, or do without pw: ",
+        ),
         (Op.GET, {"sloppy": False}, "replicas", {"reachable": 0}, "Retry when more nodes are up, or pass sloppy=True"),
         (Op.GET, {}, "replicas", {"reachable": 0}, "Retry when more nodes are up$"),
         (Op.GET, {}, "replicas", {}, "Retry when more nodes are up$"),
@@ -148,17 +154,14 @@ def test_advice_for_rarer_causes(op: Op, options: dict, what: str, details: dict
 
 
 @pytest.mark.parametrize(
-    ("words", "told", "expected"),
+    ("told", "expected"),
     [
-        ("primaries", {"lacks": "primaries"}, "or pass pw=1: "),
-        ("synced replicas", {"lacks": "synced"}, "or pass dw=1: "),
-        ("replicas across regions", {"scope": "all-regions"}, "Retry when another region can be reached"),
+        ({"lacks": "primaries"}, "or pass pw=1: "),
+        ({"lacks": "synced"}, "or pass dw=1: "),
+        ({"scope": "all-regions"}, "Retry when another region can be reached"),
     ],
 )
-def test_advice_follows_the_details_or_else_the_words_of_earlier_releases(
-    words: str, told: dict, expected: str
-) -> None:
+def test_advice_follows_the_details(told: dict, expected: str) -> None:
     numbers = {"needed": 2, "reachable": 1}
     reworded = advice(UnavailableError("any other words", numbers | told), Op.PUT, {})
     assert expected in reworded
-    assert reworded == advice(UnavailableError(f"needed 2 {words}, reachable 1", numbers), Op.PUT, {})

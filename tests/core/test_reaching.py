@@ -27,11 +27,11 @@ def hidden(monkeypatch):
 
 
 @pytest.mark.parametrize("replaces", [False, True])
-@pytest.mark.parametrize("earlier_release", ["members", "joiners"])
+@pytest.mark.parametrize("unchecking", ["members", "joiners"])
 def test_workers_that_only_reach_each_other_get_no_seat_until_they_are_reached(
-    monkeypatch, hidden, earlier_release, replaces
+    monkeypatch, hidden, unchecking, replaces
 ):
-    if earlier_release == "members":
+    if unchecking == "members":
         for module in (sender, claim):
             monkeypatch.setattr(module, "may_seat", lambda *_: True)
     else:

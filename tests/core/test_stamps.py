@@ -53,7 +53,7 @@ def test_a_pipeline_with_one_stamp_keeps_its_order(cluster):
     assert [row[4] for row in versions(cluster)] == [high]
 
 
-@pytest.mark.parametrize("taken", [("time", "rank"), ("time",)], ids=["this client", "an earlier client"])
+@pytest.mark.parametrize("taken", [("time", "rank"), ("time",)], ids=["this client", "a client without ranks"])
 def test_a_far_future_rank_is_exceeded_without_a_later_expiry(cluster, taken):
     plant_far_future(cluster)
     details = overwrite(cluster, b"new", time=now(cluster), ttl=60_000)[4]
@@ -83,7 +83,7 @@ def test_a_node_that_has_swept_nothing_refuses_an_old_stamp(cluster, age_ms, is_
     assert len(versions(cluster)) == (not is_late)
 
 
-@pytest.mark.parametrize("taken", [("time", "rank"), ("time",)], ids=["this client", "an earlier client"])
+@pytest.mark.parametrize("taken", [("time", "rank"), ("time",)], ids=["this client", "a client without ranks"])
 def test_a_write_that_is_always_slow_to_arrive_is_refused_only_once(cluster, taken):
     details = overwrite(cluster, b"new", time=now(cluster) - from_ms(8000))[4]
     cluster.step(8 * 10**9)

@@ -1,4 +1,4 @@
-"""APPLY and STANDBY at a node: malformed requests, rights, and members of earlier releases."""
+"""APPLY and STANDBY at a node: malformed requests and rights."""
 
 import pytest
 

@@ -358,7 +358,6 @@ async def test_requests_that_arrived_are_executed_though_their_client_is_gone(ki
 
 
 async def test_the_notice_of_a_stopping_peer_is_read_although_a_request_to_it_fails_first(kind):
-    """Release 0.2.0 closes the connection right after that notice."""
     cluster = Cluster(2)
     member, stopping = cluster.members
     peer = member.node.cluster.peers[stopping.node.cluster.own.id]

@@ -6,12 +6,9 @@ import shlex
 import pytest
 from click.testing import CliRunner
 
-from dynafast._ext.codec import frame
 from dynafast.cli.sim import sim
 from dynafast.errors import ConfigError
-from dynafast.protocol import Op
 from dynafast.sim.explore.adversary import Adversary
-from dynafast.sim.explore.clients import as_earlier_client
 from dynafast.sim.explore.schedule import Schedule
 from dynafast.sim.explore.search import batches, explore, has_failure
 from dynafast.sim.explore.shrink import shrink
@@ -57,11 +54,6 @@ def test_faults_take_effect():
     assert not played("key A:put,ttl_ms=300 A>0 wait:400").history.reads[-1].shown
     assert played("key A:put A>0 B:remove,r=1 B>0 0~B B>0 gc").collected
     assert not played("key A:put A>0 gc").collected
-
-
-def test_an_earlier_client_sends_no_new_option():
-    put = [Op.PUT, 1, b"key", b"value", None, bytes(16)]
-    assert as_earlier_client(frame([*put, {"time": 1, "new": 2}])) == frame([*put, {"time": 1}])
 
 
 def test_shrinking_keeps_only_what_the_failure_needs():

@@ -12,7 +12,7 @@ from dynafast.storage.rocks import RocksStore
 from tests.storage.children import Child
 from tests.storage.files import contents, files
 
-# Earlier releases, and RocksDB's tools, take only this lock.
+# RocksDB's tools take only this lock.
 HOLD_LOCK = "import fcntl, sys; file = open(sys.argv[1], 'r+'); fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB); print(flush=True); input()"  # noqa: E501
 
 
@@ -32,7 +32,7 @@ def test_a_second_opener_touches_nothing(tmp_path: Path) -> None:
         assert [path.read_bytes() for path in files(tmp_path, ".log")] == before
 
 
-def test_the_lock_of_an_earlier_release_is_respected(tmp_path: Path) -> None:
+def test_the_lock_of_a_tool_of_rocksdb_is_respected(tmp_path: Path) -> None:
     RocksStore(tmp_path).close()
     tear_wal(tmp_path)
     before = contents(tmp_path)

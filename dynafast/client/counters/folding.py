@@ -78,14 +78,14 @@ def is_due(view: View) -> bool:
 
 
 def ask_longest_trip(call: Call) -> CounterSteps[float]:
-    """Return the seconds of a round trip from a node to the most distant member. Earlier releases do not tell."""
+    """Return the seconds of a round trip from a node to the most distant member."""
     trip_ms = (yield from call._done(None, Request(Op.PING))).get("trip_ms")
     return trip_ms / 1000 if is_uint(trip_ms) else 0.0
 
 
 def ask_horizon(call: Call) -> CounterSteps[Horizon | None]:
     """Return the cluster's horizon, or None if it has none now."""
-    with suppress(RefusedError):  # an earlier release
+    with suppress(RefusedError):
         match (yield from call._done(None, Request(Op.HORIZON))):
             case {"time_ms": time, "era": era, "replicas": replicas} if all(map(is_uint, (time, era, replicas))):
                 return Horizon(time, era_name(call._core.cluster or b"", era), replicas)

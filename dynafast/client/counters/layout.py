@@ -70,8 +70,8 @@ class Fold(NamedTuple):
 class StoredFold(NamedTuple):
     """A `Fold` as it is stored. Of concurrent folds, the largest tuple counts.
 
-    Clients of release 0.4.0 take *total* in place of the lanes that end by *cut*. In an outage they move both beyond
-    the seal. Such a *summary* can lack increments, so it is ignored here. Its lanes are still stored.
+    A stored counter may have a *summary* from release 0.4.0, whose *cut* and *total* lie beyond the seal.
+    Such a summary can lack increments, so it is ignored here. Its lanes are still stored.
     """
 
     sealed: int = 0

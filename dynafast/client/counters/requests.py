@@ -117,7 +117,7 @@ def _check_key(call: Call, series: Series) -> CounterSteps[bool]:
     part = subcall(call, min(CHECK_S, left_s(call) / 4))
     try:
         page = yield from part.raw_range(series.items, {"r": 1, "reverse": True, "limit": 1})
-    except (AccessDeniedError, BadRequestError):  # the put would fail too, or an earlier format would misread it
+    except (AccessDeniedError, BadRequestError):  # the put would fail too
         raise
     except DynafastError:
         return False

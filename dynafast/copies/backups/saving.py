@@ -17,7 +17,7 @@ from dynafast.copies.backups.series import Backups
 from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Job, of_source
 from dynafast.copies.pipeline import Meter, OnProgress, Page, copy, retried
-from dynafast.copies.sources import RowSource, StalledError, StateSource, UnreadLogsError, definitions
+from dynafast.copies.sources import StalledError, StateSource, UnreadLogsError, definitions
 from dynafast.copies.states import scope_text, worth_saving
 from dynafast.errors import AccessDeniedError, BadCursorError, ConfigError, FeedGapError, RefusedError
 
@@ -59,7 +59,7 @@ def save(
         outage: str | None = None  # why the feed cannot be read, although it is on
         stored_size = sum(member["bytes"] or 0 for member in status["members"])
 
-        def write(source: _Source, warning: str | None, parent: Summary | None = None) -> Job[Saved]:
+        def write(source: StateSource, warning: str | None, parent: Summary | None = None) -> Job[Saved]:
             meter = Meter("backup", progress, rate=rate, part=None if parent else lambda: source.part)
             planned = summary._replace(parent=parent and parent.id, pending_hints=warning is not None)
             saved = yield from _write(backups, planned, source, meter, reason, stored_size)
@@ -105,11 +105,7 @@ def save(
             reason = "the change feed had a gap during this run, so the next is full too: raise --feed or --feed-size"
         except RefusedError as error:
             reason = _without_feed(error)
-        try:
-            return (yield from write(StateSource(prefix, None, timeout_s, logs=False), warning))
-        except RefusedError as error:
-            reason = _without_feed(error)
-        return (yield from write(_OldSource(RowSource(status["cluster"], prefix)), warning))
+        return (yield from write(StateSource(prefix, None, timeout_s, logs=False), warning))
 
 
 def _begin(call: Call, prefix: bytes, *, local: bool) -> Generator[Step, Any, tuple[Summary, dict[str, Any]]]:
@@ -176,23 +172,6 @@ def _parent(backups: Backups) -> tuple[Summary | None, str | None]:
     return last, None
 
 
-class _OldSource:
-    """The states of a cluster with nodes of a release that lacks the feed's read."""
-
-    def __init__(self, rows: RowSource) -> None:
-        self._rows, self.cursor, self.part = rows, None, 0.0
-
-    def read(self) -> Job[Page[StatePage] | None]:
-        page = yield from self._rows.read()
-        self.part = self._rows.part
-        if page is None:
-            return None
-        return Page(StatePage.of(row.state() for row in page.content), page.keys, page.size)
-
-
-_Source = StateSource | _OldSource
-
-
 class _BackupSink(NamedTuple):
     writer: Writer
 
@@ -203,7 +182,7 @@ class _BackupSink(NamedTuple):
 
 
 def _write(
-    backups: Backups, summary: Summary, source: _Source, meter: Meter, reason: str | None, estimate: int
+    backups: Backups, summary: Summary, source: StateSource, meter: Meter, reason: str | None, estimate: int
 ) -> Job[Saved]:
     """Write the file, and then the index. The cursor is in the file, so neither exists without the other."""
     with backups.repository.replacing(file_name(summary.number), estimate) as file:

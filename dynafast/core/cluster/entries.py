@@ -101,7 +101,7 @@ class Entry:
         incarnation: 8 random bytes, drawn at every start.
         earlier: the starts before this one, as the data directory had them.
         follows: the ids of the nodes with the name of this node's host that had gone when this node came to the host.
-            None: unknown. Earlier releases drop this field when they pass an entry on, so comparisons ignore it.
+            None: unknown. A copy that was stored before release 0.5.0 lacks this field, so comparisons ignore it.
     """
 
     id: bytes

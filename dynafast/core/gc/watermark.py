@@ -4,7 +4,7 @@ Garbage collection (GC) deletes an expired atomic value from one replica after t
 place. Meanwhile, some replicas show nothing and others still have the value. A node that took it for valid would show
 it again, or renew it. So each member gives this promise at a barrier, and keeps it in two ways:
 
-* It saves its clock, so a restart does not take the time back. That also holds for a restart with an earlier release.
+* It saves its clock, so a restart does not take the time back.
 * ``dynafast reset-clock`` does take the time back. It therefore first drops the values that GC may have begun to
   collect. It does so with lean promises, which need no majority (``_ext/data/full_disk.pyx``).
 
@@ -71,8 +71,8 @@ def reset_clock(store: Store, now_ms: int) -> int:
 def _drop_values(store: Store, time: int, epoch: int) -> None:
     """Drop the atomic values that expire by the timestamp *time*. The next start builds the Merkle trees again.
 
-    An earlier release may have reset the clock before, and left the watermark in the future. The GC *epoch* of the
-    watermark spares the values that have been written since.
+    A stored watermark may lie in the future, since releases before 0.5.0 left it alone when they reset the clock.
+    The GC *epoch* of the watermark spares the values that have been written since.
     """
     node = identity.load(store)
     partitions = 0 if node is None else node.facts.partitions

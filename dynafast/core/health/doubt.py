@@ -36,7 +36,7 @@ class Doubt(BackgroundTask):
         return not self.cluster.replica.hints.pending and all(peer.usable for peer in self.cluster.view.peers)
 
     def hear(self, peer: Peer, response: Heartbeat, requested_ns: int) -> None:
-        """Take the response to a heartbeat. Nodes of earlier releases never say that they are settled."""
+        """Take the response to a heartbeat."""
         if response.get("settled") is not True:
             self._unsettled.add(peer)
             self._doubt()

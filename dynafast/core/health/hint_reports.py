@@ -45,6 +45,6 @@ class HintReports(Component):
             return False
         targets = response.get("hinted")
         if targets is None:
-            return True  # earlier releases do not list them
+            return True  # the field was malformed
         # Hints for a former member are about to become hints for the present replicas.
         return self.cluster.own.id in targets or not all(map(self.cluster.membership.is_member, targets))

@@ -89,7 +89,7 @@ class HealthMonitor(BackgroundTask):
         return bool(host) and (not is_loopback(host) or is_loopback(host_of(self.cluster.own.address)))
 
     def hear(self, peer: Peer, report: HealthReport | None, took_ns: int) -> None:
-        """Take in the `report` of a peer, and the round-trip time of its heartbeat. Earlier releases send no report."""
+        """Take in the `report` of a peer, and the round-trip time of its heartbeat. None: it was malformed."""
         if not peer.remote:
             self.outliers.record(peer.id, took_ns, 0 if report is None else report.busy_ns)
         if report is None:

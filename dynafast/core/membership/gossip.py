@@ -174,7 +174,6 @@ class Gossip(BackgroundTask):
             elif peer.link is not None:
                 self._exchange([peer])
 
-        # Earlier releases take this for an empty delivery of entries. Their response lacks "same".
         request = messages.Gossip({"hash": self.cluster.membership.hash, "entries": []})
         self.runner.call(peer, request, RESPONSE_MS, done, routine=True)
 

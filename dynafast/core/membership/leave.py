@@ -5,7 +5,7 @@ the hints whose target can be reached. This task hands the other hints to anothe
 When nothing is left, the node takes no more requests of clients, tells its peers that it has left, and ends.
 
 Until then the departure can be cancelled, which makes the node a target again. To its peers that is like a change of
-weight, so those of earlier releases follow it too. Seats that were given away are taken first, and then move back.
+weight. Seats that were given away are taken first, and then move back.
 """
 
 from collections.abc import Callable, Sequence

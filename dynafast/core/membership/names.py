@@ -68,7 +68,7 @@ def check_repetition(cluster: ClusterState, name: str, former: Entry, command: s
 def _has_come_after(member: Entry, namesakes: set[bytes]) -> bool:
     """Whether *member* came to its host when all nodes with the name of that host had gone.
 
-    A node that joined under an earlier release does not say so. Then only a service with workers counts as a successor.
+    An entry stored before release 0.5.0 does not say so. Then only a service with workers counts as a successor.
     """
     if member.follows is None:
         return worker_index(member.name, member.host) == 0

@@ -1,7 +1,7 @@
 """No node gets its first seat before a member has reached it at its advertised address.
 
 A node with a wrong address can still dial out, so it could copy its partitions and take their seats. For all others it
-would then be down from the first moment. Both sides of a handover check, because either may run an earlier release.
+would then be down from the first moment. Both sides of a handover check this.
 """
 
 from dynafast.core.background.runner import BackgroundRunner

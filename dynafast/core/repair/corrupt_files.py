@@ -251,7 +251,7 @@ def _corrupt_at(peer: Peer, status: messages.StatusReport) -> set[int]:
     Raises:
         DynafastError: the peer is giving partitions up itself.
     """
-    corrupt = status.get("corrupt", {})  # earlier releases lack the field
+    corrupt = status.get("corrupt", {})
     if corrupt.get("giving_up"):
         raise DynafastError(f"{peer.name} is replacing a corrupt file too")
     return set(corrupt.get("partitions", ()))

@@ -146,7 +146,7 @@ def query(context: Context, request: Json) -> Operation[Json]:
     forward = request.get("ScanIndexForward", True)
     page = yield from queries.read_range(context, table, read.index, bounds, forward=forward, **read.paging())
     if read.index is None and key.sort is None:
-        # There is one item at most, so Amazon refuses a start key. An older gateway returns that item's key as one.
+        # There is one item at most, so Amazon refuses a start key. But a cursor saved before 0.5.0 is that item's key.
         if read.start is not None and (yield from storage.get(context, table, read.start)) is None:
             raise ValidationError(
                 "The provided exclusive start key is invalid: a Query of a table without a sort key takes no "

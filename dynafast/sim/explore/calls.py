@@ -148,7 +148,7 @@ class OrdinaryCall(LibraryCall):
             saw=None if context is None else self._shown,
             ttl_ns=options.get("ttl", 0) * MS,
             touch="touch" in options,
-            update=self.begin.kind == "update" and not self.begin.earlier,
+            update=self.begin.kind == "update" and not self.begin.rankless,
             region=self.region,
             value=value if isinstance(value, bytes) else None,
             lag_ns=self.begin.away_ms * MS,
@@ -193,7 +193,7 @@ class AtomicCall(LibraryCall):
             case "atomic-put":
                 yield from self._noted("set", atomic_calls.put(call, key, value), value)
             case "atomic-swap":
-                found = yield from self._noted("get", atomic_calls.read(call, key, for_update=not self.begin.earlier))
+                found = yield from self._noted("get", atomic_calls.read(call, key, for_update=not self.begin.rankless))
                 yield from self._noted(
                     "set", atomic_calls.put(call, key, value, if_version=found.version), value, found.value
                 )

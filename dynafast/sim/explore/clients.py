@@ -19,11 +19,6 @@ from dynafast.sim.explore.schedule import AHEAD_MS, BEHIND_MS, Begin
 from dynafast.sim.explore.wires import Channel
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 
-# All that clients before 0.2.0 send with a put.
-EARLIER_OPTIONS = frozenset(
-    {"timeout", "time", "sloppy", "w", "pw", "dw", "ttl", "overwrite", "return", "repeat", "only", "touch"}
-)
-
 
 class _TrialCore(Core):
     """Reports each request that it sends, and keeps the first ring that it has read."""
@@ -83,7 +78,7 @@ class TrialClient:
         self._addresses = list(self._nodes)
         self._links: dict[int, Link] = {}  # by node, as are the channels
         self._channels: dict[int, Channel] = {}
-        self._is_earlier = False
+        self._is_rankless = False
         self._rank = 0  # that its puts ask for; 0: none
         self._script: Generator[Any, None, None]
         self.wait: Wait | None = None
@@ -117,7 +112,7 @@ class TrialClient:
         with core.in_the_past():
             core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind - begin.away_ms))
         self._rank = from_ms(EPOCH_MS + self._cluster.now_ns // MS + AHEAD_MS) if begin.ahead else 0
-        core.on_send, self._script, self._is_earlier = on_send, script, begin.earlier
+        core.on_send, self._script, self._is_rankless = on_send, script, begin.rankless
         self._resume()
 
     def fire_timers(self) -> None:
@@ -171,7 +166,7 @@ class TrialClient:
             channel = self._channels[self._nodes[link.address]]
             if self._rank:
                 data = _with_rank(data, self._rank)
-            channel.requests.send(as_earlier_client(data) if self._is_earlier else data)
+            channel.requests.send(_without_rank(data) if self._is_rankless else data)
             if self.core.ring is None:
                 channel.flush()
 
@@ -185,12 +180,12 @@ class TrialClient:
         channel.flush()
 
 
-def as_earlier_client(data: bytes) -> bytes:
-    """Return a client's frames without the options of a put that earlier releases lack."""
+def _without_rank(data: bytes) -> bytes:
+    """Return a client's frames without the *rank* of any put."""
     messages = FrameReader().feed(data)
     for message in messages:
         if message[0] == Op.PUT:
-            message[-1] = {name: value for name, value in message[-1].items() if name in EARLIER_OPTIONS}
+            message[-1].pop("rank", None)
     return b"".join(map(frame, messages))
 
 

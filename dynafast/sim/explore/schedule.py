@@ -79,7 +79,7 @@ class Begin(NamedTuple):
     clock: int = 0  # the node from which the client has its time
     r: int = 2
     ttl_ms: int = 0
-    earlier: bool = False  # the client sends only the options that earlier releases know
+    rankless: bool = False  # the client sends no rank and no read for update, as the protocol allows
     ahead: bool = False  # its writes are ranked `AHEAD_MS` in the future, as a node with a wrong clock would ask
     behind: bool = False  # the client's time lags by `BEHIND_MS`, as if it had missed a step of the cluster's time
     away_ms: int = 0  # the client's time lags by so much, because that is how long responses have taken to reach it

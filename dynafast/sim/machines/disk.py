@@ -296,7 +296,7 @@ class Disk(MemoryStore):
         self._set(Family.OBJECTS, key, None)
 
     def drop_trees(self) -> None:
-        """Delete checkpoints and journal, as the start of an earlier release does. The node must be down."""
+        """Delete checkpoints and journal, so that the next start builds the trees. The node must be down."""
         for key in list(self._keys[Family.MERKLE]):
             self._set(Family.MERKLE, key, None)
 

@@ -49,7 +49,7 @@ class _Sender:
         self._responses = self._stage.send(host, Op.PUT, *self._fields, self.options | options)
 
     def outcome(self) -> str:
-        """Wait for the response to the last attempt. After ``late``, take the new time, as earlier clients do."""
+        """Wait for the response to the last attempt. After ``late``, take the new time, but not the rank."""
         self._stage.as_soon_as(lambda: self._responses, "the write gets a response")
         response = self._responses[0]
         if told(response) == "ok" and not self._write.acked_ns:
