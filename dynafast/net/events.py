@@ -27,6 +27,7 @@ _WARNINGS = frozenset(
         "node.stepped-down",
         "cluster.foreign-caller",
         "node.unreached",
+        "peer.incompatible",
         "keys.expire",
         "keys.rejected",
         "connection.closed",

@@ -4,8 +4,10 @@ import pytest
 
 from dynafast.core.cluster import compatibility
 from dynafast.core.connections import links
+from dynafast.core.health.alarms import Alarms
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Pipe
+from tests.core.stories import run_ms
 
 BEFORE_0_5_0 = [op.value for op in Op if op is not Op.PROPOSE]
 
@@ -27,6 +29,21 @@ def test_an_older_peer_is_refused_with_a_remedy(fields, remedy):
     refusal = greet(Cluster(1), **fields)
     assert refusal[2] == "version-mismatch"
     assert remedy in refusal[3]
+
+
+def test_an_older_member_is_logged_once_and_named_until_it_is_upgraded(monkeypatch):
+    cluster = Cluster(2)
+    first, second = cluster.members
+    alarms = first.node.runner.component(Alarms)
+    hello = second.node._links.hello
+    with monkeypatch.context() as patch:
+        patch.setattr(second.node._links, "hello", lambda *given: hello(*given) | {"ops": BEFORE_0_5_0})
+        first.node.cluster.peers[second.node.cluster.own.id].link.close()
+        run_ms(cluster, 12_000)
+    assert "node n1 runs a release before 0.5.0: upgrade it to 0.5.0 first" in alarms.sentences()
+    assert [fields["peer"] for event, fields in first.events if event == "peer.incompatible"] == ["n1"]
+    cluster.run_until(first.node.cluster.linked_peers, limit_ms=10_000)
+    assert not any("0.5.0" in sentence for sentence in alarms.sentences())
 
 
 def test_only_clients_are_told_the_stage():

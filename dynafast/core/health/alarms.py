@@ -12,12 +12,14 @@ Responses to heartbeats carry these alarms, so that ``status`` shows them at any
   ended, and only its own log and the nodes that refused it know why.
 * Members of another cluster call this node. It was probably one of them, and has founded a cluster of its own because
   its data directory was empty.
+* A member runs a release or a data format that this node does not serve with. That is logged once.
 * No other machine has reached this new node (`dynafast.core.membership.reachability`).
 * A clock is wrong (`Timekeeper`).
 * The certificate expires soon, or has expired (`Certificate`).
 * The node has refused requests as ``overloaded`` in the last minute (`dynafast.core.health.refusals`).
 """
 
+from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
@@ -64,6 +66,7 @@ class Alarms(BackgroundTask):
         self._unreached = False
         self._overload = RecentRefusals()
         self._copies: dict[bytes, int] = {}  # node that ran on an old copy -> when this node last refused it
+        self._incompatible: dict[Peer, str] = {}  # why this node does not serve with these peers
         self._stranger: tuple[str, int] | None = None  # the warning about another cluster, and until when it is shown
 
     @property
@@ -85,6 +88,7 @@ class Alarms(BackgroundTask):
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]
+        told += [problem for peer, problem in self._incompatible.items() if entries[peer.id].member]
         told += self.neighbours + self._overload.warnings()
         return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
 
@@ -96,6 +100,16 @@ class Alarms(BackgroundTask):
         """This node has refused the HELLO of node *id*. Remember that if it runs on a copied data directory."""
         if refusal.code in ("stale-generation", "alive") and id in self.cluster.membership.entries:
             self._copies[id] = self.runner.now_ns
+
+    def found_incompatible(self, peer: Peer, refusal: RefusedError) -> None:
+        """The HELLO of a peer has shown that this node cannot serve with it."""
+        if peer not in self._incompatible:
+            self.runner.trace("peer.incompatible", peer=peer.name, problem=str(refusal))
+        self._incompatible[peer] = str(refusal)
+
+    def linked(self, peer: Peer) -> None:
+        """See `Component`."""
+        self._incompatible.pop(peer, None)
 
     def called_by_stranger(self, cluster: object, name: object) -> None:
         """Node *name*, a member of another cluster, has called this node."""
