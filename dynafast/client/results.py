@@ -8,7 +8,6 @@ has seen; a put with that context replaces it. A *receipt* says how many replica
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import total_ordering
 from typing import Any, ClassVar, Generic, Literal, NamedTuple, Self, SupportsIndex, TypeVar
 
 from dynafast._ext.client.messages import Found, Written
@@ -169,9 +168,8 @@ def lww(values: list[_T]) -> _T:
 
 
 @Sequence.register
-@total_ordering
 class _Fields:
-    """Makes a result behave as a named tuple of its public fields, without building that tuple for each call.
+    """Makes a result unpack, match and compare as a named tuple of its public fields, without building one.
 
     Subclasses fill themselves in `__new__`, because unpickling a named tuple calls nothing else.
     """
@@ -194,14 +192,6 @@ class _Fields:
 
     __replace__ = _replace
 
-    def count(self, value: object, /) -> int:
-        """Return how many fields equal *value*, as a tuple does."""
-        return tuple(self).count(value)
-
-    def index(self, value: object, /, *bounds: SupportsIndex) -> int:
-        """Return the position of the first field that equals *value*, as a tuple does."""
-        return tuple(self).index(value, *bounds)
-
     def __iter__(self) -> Iterator[Any]:
         return iter(self._asdict().values())
 
@@ -211,22 +201,8 @@ class _Fields:
     def __getitem__(self, index: SupportsIndex | slice) -> Any:
         return tuple(self)[index]
 
-    def __add__(self, other: object) -> Any:
-        return (*self, *other) if isinstance(other, tuple | _Fields) else NotImplemented
-
-    def __radd__(self, other: object) -> Any:
-        return (*other, *self) if isinstance(other, tuple) else NotImplemented
-
-    def __mul__(self, times: SupportsIndex) -> tuple[Any, ...]:
-        return tuple(self) * times
-
-    __rmul__ = __mul__
-
     def __eq__(self, other: object) -> bool:
         return tuple(self) == tuple(other) if isinstance(other, tuple | _Fields) else NotImplemented
-
-    def __lt__(self, other: object) -> bool:
-        return tuple(self) < tuple(other) if isinstance(other, tuple | _Fields) else NotImplemented
 
     def __hash__(self) -> int:
         return hash(tuple(self))

@@ -63,10 +63,8 @@ def test_results_are_hashed_and_pickled_by_their_fields(result: GetResult | PutR
     "use",
     [
         "[*x], len(x), x[0], x[-1], x[1:3], [*reversed(x)], x.receipt in x",
-        "x.index(x.receipt), x.count(x.context)",
         "x._asdict(), x._fields, x._make(x) == x, tuple(x._replace(context=b'other'))",
-        "x == tuple(x), tuple(x) == x, x != (), x <= x, x > (), () < x, {tuple(x): 1}[x]",
-        "x + (1,), (1,) + x, x + x, 2 * x",
+        "x == tuple(x), tuple(x) == x, x != (), {tuple(x): 1}[x]",
         "isinstance(x, Sequence), x.__match_args__, copy.copy(x) == x, copy.deepcopy(x) == x",
     ],
 )

@@ -14,6 +14,8 @@ LAST_RELEASE = SAVED / "0.5.0"
 
 # The names that have gone or changed on purpose. The changelog tells users of each what to do.
 INTENDED_BREAKS = {
+    # The manual has these words, but not these methods of tuples.
+    *(f"dynafast.{kind}.{name}" for kind in ("GetResult", "PutResult") for name in ("count", "index")),
     # These spell out the keywords that they took as ``**options``.
     "dynafast.TypedAtomic.lock",
     "dynafast.AsyncTypedAtomic.lock",

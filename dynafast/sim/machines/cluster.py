@@ -9,7 +9,6 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
-from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import Status, partition_at
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.checks.clocks import ClockWatch
@@ -98,7 +97,6 @@ class SimulatedCluster:
         self.procedures: list[Iterator[int]] = []  # series of such changes that an operator has yet to finish
         self.corrupt_keys: set[bytes] = set()  # keys of records that were corrupted on some disk
         self.faulty = False  # whether faults may strike
-        self.format = NEWEST_FORMAT
         self.is_lull = False  # whether clients and faults pause
         self.ops = 0
         self.outcomes: Counter[str] = Counter()

@@ -12,7 +12,6 @@ from random import Random
 
 from dynafast.client.calls import Call, Defaults
 from dynafast.errors import DynafastError
-from dynafast.limits import NEWEST_FORMAT
 from dynafast.sessions.ids import original_id
 from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import SHARED_MS, Rules, Session, State
@@ -131,7 +130,7 @@ class Visitors:
     def _browse(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
         while self._sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
-            if self._sim.format == NEWEST_FORMAT and not self._sim.is_lull:
+            if not self._sim.is_lull:
                 with suppress(DynafastError):
                     yield from self._page(server, visitor, rng)
 
