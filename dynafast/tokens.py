@@ -13,11 +13,6 @@ from dynafast.errors import AccessDeniedError, ConfigError
 FILE_MAX = 1 << 20  # bytes that are read of a token's file
 
 
-def bare_token(text: str) -> str:
-    """Return a token without the byte order mark that an editor may have put before it."""
-    return text.removeprefix("\ufeff")
-
-
 def read_token(text: str | None) -> str | None:
     """Return the token of an option or a variable: its text, or the content of the file of ``@FILE``.
 

@@ -29,7 +29,6 @@ from dynafast.client.typed.blocking import OverwritingView, TypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
 from dynafast.errors import DynafastError
-from dynafast.tokens import bare_token
 
 if TYPE_CHECKING:
     from dynafast.client.counters.blocking import Counter
@@ -105,8 +104,6 @@ class Client(Lifecycle):
         self._defaults = Defaults().replaced(r=r, w=w, pr=pr, pw=pw, dw=dw, sloppy=sloppy, degrade=degrade)
         if addresses is None:
             addresses, ca, token = from_environment(ca, token)
-        if isinstance(token, str):
-            token = bare_token(token)
         self._resolver = resolver
         self._ca = ca
         self._use(new_transport(Sockets, addresses, as_seconds(timeout), resolver, ca=ca, token=token, zone=zone))
