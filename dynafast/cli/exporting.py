@@ -57,7 +57,8 @@ def export(
 
     Expiry times and fencing tokens are included. The cluster keeps serving, and nodes may come and go. If the
     command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
-    .jsonl, write a JSON object per line instead, for other programs. Such a file appears only once it is complete.
+    .jsonl, write a JSON object per line instead, for other programs. Such a file appears only once it is finished.
+    If the export may lack acknowledged writes, the file is kept, and the exit status is 4.
 
     With --table, write that table as gzipped DynamoDB JSON with manifests, like Amazon's export to S3.
     """
@@ -75,13 +76,12 @@ def export(
         raise click.UsageError(f"{str(file)!r} is a directory: name a file, or a DynamoDB table with --table NAME")
     start = prefix.encode(errors="surrogateescape")
     suffix = file.suffix.lower()
-    kind = kind or FORMATS.get(suffix)
-    if kind == "csv":
-        raise click.UsageError("CSV can be imported, but not exported: name a .jsonl file")
-    if kind != "jsonl" and suffix in _FOREIGN_SUFFIXES:
-        warn(
-            f"despite its name, {str(file)!r} gets dynafast's binary format, which only dynafast import reads."
-            " For JSON Lines, name a .jsonl file or add --format jsonl"
+    if kind is None and FORMATS.get(suffix) == "jsonl":
+        kind = "jsonl"
+    elif kind is None and suffix in _FOREIGN_SUFFIXES:
+        raise click.UsageError(
+            f"dynafast cannot export {suffix} files. For JSON Lines, name a .jsonl file or add --format jsonl."
+            " For its binary format, name a .dyn file or add --format dynafast"
         )
     incomplete: list[int] = []
 
@@ -93,17 +93,17 @@ def export(
         meter = Meter("export", report, rate=rate)
         job = exporting.export(file, start, meter, lines=kind == "jsonl", skipped=skipped if skip_unreadable else None)
         try:
-            count, warnings = run(job, source=client)
+            count, gaps = run(job, source=client)
         except UnavailableError:
             if not skip_unreadable:
                 warn("some keys lack a quorum. To save all others, add --skip-unreadable")
             raise
-    for warning in warnings:
-        warn(warning)
     size = file.stat().st_size
     summary = f"{file} has {count_text(count, 'key')}, {size_text(size)}"
     if incomplete:
-        raise ExportFileError(f"{summary}, but lacks keys of {count_text(len(incomplete), 'partition')}")
+        gaps.append(f"it lacks keys of {count_text(len(incomplete), 'partition')}")
+    if gaps:
+        raise ExportFileError(f"{summary}, but is incomplete: {'; '.join(gaps)}")
     print_result({"keys": count, "bytes": size}, summary, as_json=as_json)
 
 

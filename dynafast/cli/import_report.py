@@ -11,7 +11,7 @@ from dynafast.cli.passwords import without_passwords
 from dynafast.copies.results import ImportReport, TableOutcome
 
 _REMARKS = {
-    "left": "left alone: the table has them",
+    "left": "left alone: the table has them, and only --as-new overwrites",
     "expired": "expired",
     "deleted": "not brought back: they were deleted since the export",
     "removed": "others deleted",

@@ -18,10 +18,12 @@ from dynafast.cli.output import reporting, warn
 from dynafast.copies.backups.directory import restore_advice
 from dynafast.copies.driver import run
 from dynafast.copies.formats import s3, typed
+from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.records import Dialect
 from dynafast.copies.formats.redis_files import redis_url, serving_advice
 from dynafast.copies.formats.s3 import TableFiles
 from dynafast.copies.formats.source import SourceFile
-from dynafast.copies.formats.table import DELIMITERS, Table
+from dynafast.copies.formats.table import DELIMITERS, Layout, Table
 from dynafast.copies.importing import Import
 from dynafast.copies.pipeline import OnProgress
 from dynafast.copies.results import ImportReport
@@ -41,12 +43,14 @@ def _delimiter(_ctx: click.Context, _param: click.Parameter, value: str | None) 
 
 
 def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
+    if value is None:
+        return None
     try:
-        if value is not None:
-            b"\xff".decode(codecs.lookup(value).name, errors="replace")  # fails for codecs such as hex and idna
+        name = codecs.lookup(value).name
+        b"\xff".decode(name, errors="replace")  # fails for codecs such as hex and idna
     except (LookupError, ValueError):
         raise click.BadParameter(f"{value!r} is not a text encoding, such as cp1252, shift_jis or utf-16") from None
-    return value
+    return "utf-8-sig" if name == "utf-8" else name
 
 
 def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
@@ -70,10 +74,25 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
     help="Column separator. Default: , ; | or tab, detected.",
 )
 @click.option(
+    "--dialect",
+    type=click.Choice([dialect.value for dialect in Dialect]),
+    help="How cells are quoted. standard: quotes are doubled; backslash: as by cqlsh, Spark and MySQL; dump: the text "
+    "format of PostgreSQL and MySQL; plain: not at all. Default: standard, unless the file looks like another.",
+)
+@click.option("--columns", metavar="NAME,...", help="The names of the columns, if the file has no header.")
+@click.option(
     "--encoding",
     metavar="NAME",
     callback=_encoding,
     help="Text encoding, such as cp1252. Default: UTF-8, or UTF-16 if detected.",
+)
+@click.option(
+    "--accept",
+    "accepted",
+    metavar="DOUBT",
+    type=click.Choice([doubt.value for doubt in Doubt]),
+    multiple=True,
+    help=f"Import a file in spite of this doubt, which its refusal names: {', '.join(Doubt)}. May be repeated.",
 )
 @click.option("--as-new", is_flag=True, help="Restore the exported state, even of keys changed or deleted since.")
 @click.option(
@@ -114,7 +133,10 @@ def import_(
     field: str | None,
     item_field: str | None,
     delimiter: str | None,
+    dialect: str | None,
+    columns: str | None,
     encoding: str | None,
+    accepted: tuple[str, ...],
     as_new: bool,
     table_name: str | None,
     new_name: str | None,
@@ -129,12 +151,12 @@ def import_(
 ) -> None:
     """Load an export, a CSV or JSON file, or a Redis server.
 
-    An export changes nothing in the cluster that it comes from, unless you add --as-new. In another cluster, a binary
-    export leaves alone the keys that exist or were deleted there. --table brings back one table of the DynamoDB
+    An export changes nothing in the cluster that it comes from, unless you add --as-new. In another cluster, it
+    leaves alone the keys that exist or were deleted there. --table brings back one table of the DynamoDB
     gateway, also in its own cluster.
 
-    Rows of a text file replace the values of their keys. With --key, each value is the whole row, as JSON. The file
-    may be gzipped. It is checked completely first: if a row is refused, nothing is written.
+    Your own rows replace the values of their keys. With --key, each value is the whole row, as JSON. A text file may
+    be gzipped. It is checked completely first: if a row is wrong or doubtful, nothing is written.
 
     With --table, FILE may also be the directory of DynamoDB's export to S3, the output of aws dynamodb scan, lines of
     DynamoDB JSON, batch-write requests, a NoSQL Workbench model, a Data Pipeline export, or the console's CSV.
@@ -168,6 +190,8 @@ def import_(
         raise click.UsageError("--description describes a DynamoDB table: add --table NAME")
     if s3.is_directory(path) and table_name is None:
         raise click.UsageError(f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
+    layout = _layout(kind, delimiter, dialect, columns)
+    doubts = Doubts(map(Doubt, accepted), warn)
     try:
         with ExitStack() as stack, needing(TABLE_PACKAGES), reporting() as progress:
             source = None if s3.is_directory(path) else _source(stack.enter_context(path.open("rb")), path, encoding)
@@ -175,17 +199,16 @@ def import_(
                 raise click.UsageError("--key is for CSV and JSON files, and this file is an export")
             table = None
             if source is not None and not source.is_export and table_name is None:
-                table = _table(source, kind, field, delimiter)
+                table = _table(source, kind, field, layout)
             client = stack.enter_context(open_client(at, timeout))
             if table_name is not None and (source is None or not typed.is_export(source)):
-                delimiters = delimiter or (DELIMITERS if kind in ("csv", "tsv") else None)
-                files = TableFiles(path, new_name or table_name, description, encoding, as_new, table_name, delimiters)
-                report = _load_table_files(client, files, rate, progress, dry_run=dry_run)
+                files = TableFiles(path, new_name or table_name, description, encoding, as_new, table_name, layout)
+                report = _load_table_files(client, files, rate, progress, doubts, dry_run=dry_run)
             elif description is not None:
                 raise click.UsageError("a dynafast export describes its own tables: leave out --description")
             else:
                 assert source is not None
-                task = Import(source, as_new, timeout, rate, progress, warn, os.fsencode(prefix), ttl, dry_run)
+                task = Import(source, as_new, timeout, rate, progress, doubts, os.fsencode(prefix), ttl, dry_run)
                 if table_name is not None:
                     report = run(task.load_tables(table_name, new_name), target=client)
                 else:
@@ -206,13 +229,13 @@ def _source(opened: BinaryIO, file: Path, encoding: str | None) -> SourceFile:
 
 
 def _load_table_files(
-    client: Client, files: TableFiles, rate: int | None, progress: OnProgress, *, dry_run: bool
+    client: Client, files: TableFiles, rate: int | None, progress: OnProgress, doubts: Doubts, *, dry_run: bool
 ) -> ImportReport:
     from dynafast.copies.table_imports import load_files  # here: it needs an extra
 
     try:
         return ImportReport(
-            tables=run(load_files(files, rate, progress, warn, dry_run=dry_run), target=client), is_dry_run=dry_run
+            tables=run(load_files(files, rate, progress, doubts, dry_run=dry_run), target=client), is_dry_run=dry_run
         )
     except BadRequestError as error:
         return ImportReport(failure=error, is_dry_run=dry_run)
@@ -225,16 +248,27 @@ def _refuse_file_options() -> None:
             raise click.UsageError(f"{option.opts[0]} is for files, and does not apply to a Redis URL")
 
 
-def _table(source: SourceFile, kind: str | None, field: str | None, delimiter: str | None) -> Table | None:
+def _layout(kind: str | None, delimiter: str | None, dialect: str | None, columns: str | None) -> Layout | None:
+    """Return what the options say about a delimited file; None if they do not say that it is one."""
+    has_options = (delimiter, dialect, columns) != (None, None, None)
+    if kind in ("json", "jsonl") and has_options:
+        raise click.UsageError(f"--delimiter, --dialect and --columns are for CSV and TSV, and not for --format {kind}")
+    if not has_options and kind not in ("csv", "tsv"):
+        return None
+    names = () if columns is None else tuple(name.strip() for name in columns.split(","))
+    return Layout(delimiter or DELIMITERS, None if dialect is None else Dialect(dialect), names)
+
+
+def _table(source: SourceFile, kind: str | None, field: str | None, layout: Layout | None) -> Table | None:
     """Return the table in a text file; None if the file is JSON."""
-    kind = kind or ("csv" if delimiter else source.detect_format())
-    if kind in ("json", "jsonl"):
-        if delimiter is not None:
-            raise click.UsageError(f"--delimiter is for CSV and TSV, and does not apply to --format {kind}")
+    kind = kind or source.detect_format()
+    if layout is None and kind in ("json", "jsonl"):
         return None
     if field is None:
         raise click.UsageError(
             "this file is not an export. For a CSV or TSV file, name the key column with --key FIELD"
         )
-    likely = "\t" if kind == "tsv" else ","
-    return Table(source, field, delimiter or likely + DELIMITERS.replace(likely, ""))
+    layout = layout or Layout()
+    if layout.delimiters == DELIMITERS and (kind == "tsv" or layout.dialect is Dialect.DUMP):
+        layout = layout._replace(delimiters="\t" + DELIMITERS.replace("\t", ""))
+    return Table(source, field, layout)

@@ -22,7 +22,10 @@ from dynafast.protocol import is_uint
 
 MAGIC = b"dynafast export 1\n"
 SEARCH_SIZE = 1 << 20
-AFTER_A_GAP = b"gap"  # in place of each cursor but the last, once the export has skipped unreadable keys
+# Once an export has skipped unreadable keys, this takes the place of each cursor but the last. An export that is
+# incomplete for another reason has it in one empty block.
+AFTER_A_GAP = b"gap"
+GAPS_TEXT = "the export was incomplete when it was written, as its command has reported: export again"
 _is_hex = re.compile("([0-9a-f]{2})+").fullmatch
 
 
@@ -79,7 +82,7 @@ class ArchiveReader:
         cursor: the cursor behind the last block that was read; None before the first, and after the last one.
         complete: whether the last block was read.
         corrupt: how many corrupt places between whole blocks were skipped.
-        has_gaps: whether the blocks read so far say that the export has skipped unreadable keys.
+        has_gaps: whether the blocks read so far say that the export may lack keys or writes.
 
     Raises:
         ExportFileError: the file is no export.

@@ -42,7 +42,7 @@ class ImportedCounters:
             self._counts[view.window.id] = view.value()
 
     def compare(self) -> Job[str | None]:
-        """Read the counters from the cluster. Return a warning if some have another count there."""
+        """Read the counters from the cluster. If some have another count there, return a sentence about that."""
         differing, example = 0, ""
         for id, expected in self._counts.items():
             window = CounterWindow.of(id)

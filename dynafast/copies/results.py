@@ -62,6 +62,6 @@ class ImportReport:
     tables: list[TableOutcome] = field(default_factory=list)
     is_dry_run: bool = False
 
-    def fail(self, error: DynafastError) -> None:
-        """Note an error, unless there was one before."""
+    def fail(self, error: DynafastError | None) -> None:
+        """Note an error, if it is one and there was none before."""
         self.failure = self.failure or error

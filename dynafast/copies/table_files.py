@@ -10,7 +10,8 @@ from random import SystemRandom
 from typing import Any
 
 from dynafast.copies.formats import s3, typed
-from dynafast.copies.formats.rows import TextRow, Warnings, check, excerpt, find_name, name_list
+from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.rows import TextRow, check, check_not_blank, excerpt, find_name, name_list, version_of
 from dynafast.copies.formats.source import SourceFile
 from dynafast.dynamodb.data import keys
 from dynafast.dynamodb.data.values import ITEM_MAX, Item, item_size, normal_item
@@ -24,12 +25,12 @@ from dynafast.errors import BadRequestError
 
 KEY_TEXT_MAX = 200  # bytes of a key that the check for duplicates keeps
 _UNITS = ("CapacityUnits", "RequestUnits", "UnitsPerSecond")  # how the names of a description's numbers end
-_LEFT_OUT = {"SSEDescription": "KMS key", "Replicas": "replicas in other regions"}
+_LEFT_OUT = {"SSEDescription": "a KMS key", "Replicas": "replicas in other regions"}
 
 
-def read_description(path: Path, name: str, warn: Callable[[str], object], encoding: str | None = None) -> Blueprint:
+def read_description(path: Path, name: str, doubts: Doubts, encoding: str | None = None) -> Blueprint:
     """Return a table of a Workbench model, or that of ``describe-table``, which TTL and tags may follow."""
-    fields = {member: value for one in s3.objects_in(path, typed.OBJECT_MAX, encoding) for member, value in one.items()}
+    fields = {member: value for one in s3.objects_in(path, encoding) for member, value in one.items()}
     try:
         fields = typed.model_description(fields, name) if "DataModel" in fields else fields
         description = _unquoted(fields.get("Table") or fields.get("TableDescription") or fields)
@@ -46,14 +47,15 @@ def read_description(path: Path, name: str, warn: Callable[[str], object], encod
         if ttl.get("TimeToLiveStatus") in ("ENABLED", "ENABLING"):
             blueprint = replace(blueprint, ttl=str(ttl["AttributeName"]))
         _table_of(blueprint, name)
-    except (ApiError, RecursionError, *MALFORMED) as error:
+    except (ApiError, *MALFORMED) as error:
         raise BadRequestError(
             f"{str(path)!r} describes no table that can be created: {error}."
             " Correct it, or save the output of aws dynamodb describe-table"
         ) from error
     for member, feature in _LEFT_OUT.items():
         if description.get(member):
-            warn(f"table {name} gets no {feature}, which dynafast does not support. Its items are not affected")
+            cause = f"the description gives table {name} {feature}, which dynafast does not support"
+            doubts.check(Doubt.DIFFERENCES, cause, "load the table without")
     return blueprint
 
 
@@ -87,7 +89,7 @@ class TableSource:
     Args:
         asked: the files, and the table that they are for.
         live: that table's definition in the cluster, if it exists.
-        warn: is given a sentence about each doubt.
+        doubts: decides about what is doubtful.
 
     Attributes:
         blueprint: the table to create, if it is missing.
@@ -97,18 +99,20 @@ class TableSource:
         BadRequestError: also from each method: a file is malformed or incomplete.
     """
 
-    def __init__(self, asked: s3.TableFiles, live: Definition | None, warn: Callable[[str], object]) -> None:
-        self._asked, self._warn = asked, warn
-        self._listing = listing = s3.list_files(asked.path)
+    def __init__(self, asked: s3.TableFiles, live: Definition | None, doubts: Doubts) -> None:
+        self._asked = asked
+        self._doubts = doubts
+        listing = s3.list_files(asked.path)
         description = asked.description or listing.description
         self._files = [file for file in listing.files if description is None or not file.path.samefile(description)]
         encoding = None
         if not s3.is_directory(asked.path):
             with s3.opened(asked.path, asked.encoding) as source:
+                check_not_blank(source, doubts)
                 if typed.is_model(source):  # it has both a description and items
                     self._files, description, encoding = listing.files, description or asked.path, asked.encoding
         if description is not None:
-            self.blueprint = read_description(description, asked.saved_name, warn, encoding)
+            self.blueprint = read_description(description, asked.saved_name, doubts, encoding)
         elif live is not None:
             self.blueprint = Blueprint.defined(live)
         else:
@@ -116,7 +120,11 @@ class TableSource:
                 f"there is no table {asked.name!r}, and the files do not say what its key is. Create it first, or pass"
                 " the output of aws dynamodb describe-table with --description FILE"
             )
-        self.mode = Mode.RESET if asked.as_new and description is not None else Mode.OVERWRITE
+        if asked.as_new and description is not None:
+            self.mode = Mode.RESET
+        else:
+            # Like every export of dynafast, that of a table overwrites only with --as-new.
+            self.mode = Mode.OVERWRITE if listing.description is None else Mode.FILL
         self._table = _table_of(self.blueprint, asked.name)
         self._size = sum(file.path.stat().st_size for file in self._files) or 1
         self._done = 0.0
@@ -125,10 +133,9 @@ class TableSource:
         """Return how much of the files the current pass has read."""
         return self._done / self._size
 
-    def items(self, warnings: Warnings | None = None) -> Iterator[tuple[int, Sized]]:
+    def items(self) -> Iterator[tuple[int, Sized]]:
         """Yield each item in normal form, with its line."""
-        warnings = warnings or Warnings()
-        reader, before = typed.TypedReader(self._asked.saved_name, warnings), 0
+        reader, before = typed.TypedReader(self._asked.saved_name, self._doubts), 0
         for path, expected in self._files:
             count, size = 0, path.stat().st_size
             with s3.opened(path, self._asked.encoding) as source:
@@ -142,9 +149,9 @@ class TableSource:
         reader.finish()
 
     def _read(self, reader: typed.TypedReader, source: SourceFile) -> Iterator[tuple[int, Any]]:
-        key, delimiters = self._table.key.names[0], self._asked.delimiters
-        if delimiters is not None or typed.is_csv(source, key):
-            return reader.csv_items(source, key, self._table.types, delimiters)
+        key = self._table.key.names[0]
+        if self._asked.layout is not None or typed.is_csv(source, key):
+            return reader.csv_items(source, key, self._table.types, self._asked.layout)
         return reader.items(source)
 
     def _item(self, line: int, fields: Any) -> Sized:
@@ -161,25 +168,18 @@ class TableSource:
         return Sized(attributes, size)
 
     def check(self, show: Callable[[int], object]) -> int:
-        """Read everything without writing, give the warnings, and return the number of items.
-
-        *show* gets their number so far now and then.
-        """
-        warnings = Warnings()
+        """Read everything without writing, and return the number of items. *show* gets it now and then."""
 
         def rows() -> Iterator[TextRow]:
-            for line, item in self.items(warnings):
+            for line, item in self.items():
                 attributes = item.attributes
                 for index in self._table.indexes.values():
                     if all(name in attributes for name in index.key.names) and not index.covers(attributes):
-                        text = f"the index {index.name} leaves out this item: its index key has the wrong type or size"
-                        warnings.add("items that an index leaves out", line, text)
-                yield TextRow(line, _key_text(self._table, attributes), ())
+                        cause = f"line {line}: the item's key in the index {index.name} has the wrong type or size"
+                        self._doubts.check(Doubt.DIFFERENCES, cause, "leave such items out of the index")
+                yield TextRow(line, _key_text(self._table, attributes), [version_of(item.json)])
 
-        count = check(rows(), warnings, show)
-        for warning in filter(None, [*warnings, self._listing.warning, None if count else "there are no items"]):
-            self._warn(warning)
-        return count
+        return check(rows(), self._doubts, show)
 
 
 def _fault(fields: Any) -> str | None:

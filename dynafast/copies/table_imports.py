@@ -4,10 +4,10 @@ May not: touch a socket, a clock or a random source; wait.
 """
 
 from collections import Counter
-from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
+from dynafast.copies.formats.doubts import Doubts
 from dynafast.copies.formats.rows import name_list
 from dynafast.copies.formats.s3 import TableFiles
 from dynafast.copies.jobs import Job
@@ -32,31 +32,25 @@ class Choice(NamedTuple):
         name: its new name.
         as_new: whether to reset tables that exist.
         own: whether the export comes from this cluster.
-        overwrite: whether its rows replace what another cluster has.
     """
 
     table: str | None
     name: str | None
     as_new: bool
     own: bool
-    overwrite: bool
 
     @property
     def mode(self) -> Mode:
         """What to do to tables that exist."""
         if self.as_new:
             return Mode.RESET
-        if self.table is not None:
-            return Mode.FILL
-        return Mode.COMPARE if self.own else Mode.OVERWRITE if self.overwrite else Mode.FILL
+        return Mode.COMPARE if self.own and self.table is None else Mode.FILL
 
 
-def load_exported(
-    saved: SavedTables, choice: Choice, meter: Meter, warn: Callable[[str], object]
-) -> Job[list[TableOutcome]]:
+def load_exported(saved: SavedTables, choice: Choice, meter: Meter, doubts: Doubts) -> Job[list[TableOutcome]]:
     """Restore the chosen tables of an export."""
     names = _chosen_names(saved, choice)
-    loader = Loader((yield from new_context()), meter, warn)
+    loader = Loader((yield from new_context()), meter, doubts)
     return (yield from loader.load_saved(saved, names, choice.mode, partial(_check, choice)))
 
 
@@ -92,14 +86,14 @@ def _check(choice: Choice, _table: SavedTable, restore: Restore) -> Operation[No
 
 
 def load_files(
-    asked: TableFiles, rate: float | None, progress: OnProgress, warn: Callable[[str], object], *, dry_run: bool = False
+    asked: TableFiles, rate: float | None, progress: OnProgress, doubts: Doubts, *, dry_run: bool = False
 ) -> Job[list[TableOutcome]]:
     """Check files. Unless it is a *dry_run*, write their items to a table, which is created if it is described."""
     yield from check_format()
-    files = TableSource(asked, (yield from live_definition(asked.name)), warn)
+    files = TableSource(asked, (yield from live_definition(asked.name)), doubts)
     total = files.check(lambda count: progress(Progress("check", count, files.fraction_read())))
     if dry_run:
         return [TableOutcome(asked.name, Counter(written=total))]
-    loader = Loader((yield from new_context()), Meter("import", progress, rate=rate, part=files.fraction_read), warn)
+    loader = Loader((yield from new_context()), Meter("import", progress, rate=rate, part=files.fraction_read), doubts)
     load = yield from loader.begin(asked.name, files.mode, lambda restore: restore.begin(files.blueprint))
     return (yield from loader.load((load, item) for _, item in files.items()))

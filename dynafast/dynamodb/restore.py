@@ -161,7 +161,8 @@ class Restore:
         name: the table to write.
         origin: the prefix of the saved table, by which it is recognised; None: it is from elsewhere.
         counts: items by outcome: "written", "left" (the table has them), "expired" or "deleted" (only compared).
-        warnings: how the table differs from the saved one.
+        warnings: what else the user should know.
+        shortfalls: what the table will lack of the saved one, although its items are written.
         created: whether `begin` has created the table.
     """
 
@@ -171,6 +172,7 @@ class Restore:
     origin: str | None = None
     counts: Counter[str] = field(default_factory=Counter)
     warnings: list[str] = field(default_factory=list)
+    shortfalls: list[str] = field(default_factory=list)
     created: bool = False
     table: Table = field(init=False)
     _view: str | None = None  # of the stream that the table gets once it has its items
@@ -201,12 +203,12 @@ class Restore:
 
     def _plan_stream(self, view: str) -> Operation[None]:
         if not self.created and self.mode is not Mode.RESET:
-            self.warnings.append("the live table lacks the saved stream: --as-new gives it a new one")
+            self.shortfalls.append("the live table lacks the saved stream: --as-new gives it a new one")
             return
         try:
             yield from lifecycle.check_feed(self.name)
         except ValidationError as error:
-            self.warnings.append(f"it gets no stream. {error.message}")
+            self.shortfalls.append(f"it gets no stream. {error.message}")
         else:
             self._view = view
 
@@ -217,7 +219,10 @@ class Restore:
 
     def define(self, record: Record, blueprint: Blueprint | None) -> Definition:
         """Give a catalog record the definition under which the items are written, and return that."""
-        live, self.created, self.warnings = record.table, record.table is None, []
+        live = record.table
+        self.created = live is None
+        self.warnings = []
+        self.shortfalls = []
         if live is None and self.mode is Mode.COMPARE:
             raise Refused(f"it was deleted since the export. --as-new or --table {self.name} brings it back")
         if live is None:
@@ -244,7 +249,7 @@ class Restore:
         elif self.mode is not Mode.COMPARE:
             differing = [f"index {name}" for name in _unmatched(new, old)]
             differing += ["TTL setting"] * (new.ttl_attribute not in (None, old.ttl_attribute))
-            self.warnings = [f"the live table lacks the saved {what}: --as-new brings it back" for what in differing]
+            self.shortfalls = [f"the live table lacks the saved {what}: --as-new brings it back" for what in differing]
 
     def add(self, items: Iterable[Sized]) -> Operation[None]:
         """Write valid items, whose keys fit the table and differ from each other."""

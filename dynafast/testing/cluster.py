@@ -17,6 +17,7 @@ from dynafast.client.blocking import Client
 from dynafast.client.maps.options import Quorums
 from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
+from dynafast.files import private
 from dynafast.testing.network import Group, Network, as_nodes, numbered, place_of
 from dynafast.testing.processes import ClusterError, Gateway, Node, Server
 from dynafast.testing.reaper import Reaper, signals_delayed
@@ -288,7 +289,8 @@ class Cluster:
         arguments = [f"--at={'tls://' if self._keys else ''}{address}" for address in self.addresses]
         if self._keys:
             ca, certs = self.authority.folder / "authority.crt", self.authority.node(name, serves_web=True)
-            (certs / "token").write_text(self._token)
+            with open(certs / "token", "w", opener=private) as file:
+                file.write(self._token)
             arguments += [f"--ca={ca}", f"--certs={certs}", f"--token=@{certs / 'token'}"]
         gateway = Gateway(self, name, [*arguments, *options], ca=ca, access_key=self._token or "unused")
         self._started.append(gateway)

@@ -106,7 +106,7 @@ def test_atomic_keys_are_exported_and_made_anew(
         assert run("export", file, "--prefix", "atom:", "--json", "--at", one).object["keys"] == 300
         counts = run("import", file, "--json", "--at", two).object
         assert (counts["failed"], counts["error"]) == (0, None)
-        assert target.atomic.get(b"atom:0").value == (b"newer" if name.endswith(".dyn") else b"0")
+        assert target.atomic.get(b"atom:0").value == (b"newer")
         assert target.atomic.get(b"atom:298").value == b"298"
         assert target.atomic.get(b"atom:1").expires == pytest.approx(source.atomic.get(b"atom:1").expires, abs=2.0)
         assert target.atomic.increment(b"atom:7") == 8
@@ -173,8 +173,9 @@ def test_the_format_can_be_named_whatever_the_file_is_called(
     file = tmp_path / "data.txt"
     assert run("export", str(file), "--format", "jsonl", "--prefix", "key:2999", "--at", one).status == 0
     cluster = run("status", "--json", "--at", one).object["cluster"]["id"]
-    assert json.loads(file.read_text()) == {"key": "key:2999", "value": "value 2999", "cluster": cluster}
-    assert run("import", str(file), "--format", "jsonl", "--json", "--at", two).object["written"] == 1
+    marks = {"export_begins": True, "export_ends": 1}
+    assert json.loads(file.read_text()) == {"key": "key:2999", "value": "value 2999", "cluster": cluster, **marks}
+    assert run("import", str(file), "--format", "jsonl", "--as-new", "--json", "--at", two).object["written"] == 1
     file.write_text("id,name\nnamed,Ann\n")
     assert run("import", str(file), "--format", "csv", "--key", "id", "--json", "--at", two).object["written"] == 1
     assert run("export", str(tmp_path / "all.csv"), "--at", one).status == Exit.USAGE
@@ -244,7 +245,7 @@ def test_values_of_one_key_keep_their_own_ends_in_lines(
 
 def test_lines_that_have_expired_are_left_out(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:
     file = tmp_path / "old.jsonl"
-    file.write_text('{"key": "old", "value": "1", "expires": 1}\n{"key": "new", "value": "2"}\n', encoding="utf-8")
+    file.write_text('{"key": "old", "value": "1", "expires": 1e9}\n{"key": "new", "value": "2"}\n', encoding="utf-8")
     done = run("import", str(file), "--at", clusters[1])
     assert done.out == b"1 key written, 1 left alone: they have expired\n"
 
@@ -261,10 +262,9 @@ def test_a_refused_text_file_writes_nothing(clusters: tuple[str, str], run: Comm
 def test_delimiter_and_encoding_can_be_named(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:
     file = tmp_path / "rows.txt"
     file.write_bytes("id:name\nzoe:Zo\nzoe:Zoë\n".encode("cp1252"))
-    options = ["--key", "id", "--delimiter", ":", "--encoding", "cp1252", "--json"]
+    options = ["--key", "id", "--delimiter", ":", "--encoding", "cp1252", "--accept", "duplicates", "--json"]
     done = run("import", str(file), *options, "--at", clusters[1])
     assert done.object["written"] == 2
-    assert done.err.count("warning: line 3: duplicate key 'zoe'") == 1
     assert run("get", "zoe", "--at", clusters[1]).out.decode() == '{"id": "zoe", "name": "Zoë"}'
 
 
@@ -280,23 +280,26 @@ def test_each_line_of_a_concatenated_export_follows_its_own_cluster(
 
 
 @pytest.mark.parametrize(
-    ("name", "options", "warns"),
+    ("name", "options", "is_refused"),
     [
         ("a.json", [], True),
         ("a.TSV", [], True),
         ("a.jsonl.gz", [], True),
-        ("a.jsonl", ["--format", "dynafast"], True),
+        ("a.jsonl", ["--format", "dynafast"], False),
         ("a.json", ["--format", "jsonl"], False),
         ("a.dyn", [], False),
         ("backup.2024-01-02", [], False),
     ],
 )
-def test_export_warns_if_the_name_suggests_another_format(
-    clusters: tuple[str, str], run: Command, tmp_path: Path, name: str, options: list[str], warns: bool
+def test_export_refuses_a_name_that_suggests_another_format(
+    clusters: tuple[str, str], run: Command, tmp_path: Path, name: str, options: list[str], is_refused: bool
 ) -> None:
     file = tmp_path / name
     done = run("export", str(file), *options, "--prefix", "key:2999", "--at", clusters[0])
-    assert (done.status, "binary format" in done.err) == (0, warns)
+    if is_refused:
+        assert (done.status, "--format dynafast" in done.err, file.exists()) == (Exit.USAGE, True, False)
+        return
+    assert (done.status, done.err) == (0, "")
     file.write_bytes(gzip.compress(file.read_bytes()))
     assert run("import", str(file), "--as-new", "--json", "--at", clusters[1]).object["written"] == 1
 
@@ -320,6 +323,9 @@ def test_a_file_that_cannot_be_written_gets_a_clear_error(
         ("a.jsonl", '{"a": ' + "[" * 100_000, ["--key", "a"], Exit.REFUSED, "line 1"),
         ("a.jsonl", '{"key": "a", "value": "b", "fence": 1}', [], Exit.REFUSED, "line 1: the field 'fence'"),
         ("a.jsonl", '{"key": "a", "value": "b", "expires": null}', [], Exit.REFUSED, "line 1: expires must be"),
+        ("a.jsonl", '{"key": "a", "value": "b", "expires": 60}', [], Exit.REFUSED, "line 1: expires must be"),
+        ("a.jsonl", '{"key": "a", "values": []}', [], Exit.REFUSED, "line 1: this key has 0 values"),
+        ("a.csv", "", ["--key", "id"], Exit.REFUSED, "--accept empty"),
         ("a.jsonl", '{"key": "a", "values": ["b"]}', [], Exit.REFUSED, "must be a list of objects"),
         ("a.jsonl", "{}\n[]\n", ["--key", "id"], Exit.REFUSED, "line 1"),
         ("a.jsonl", "x\n", [], Exit.REFUSED, "line 1"),
@@ -328,7 +334,7 @@ def test_a_file_that_cannot_be_written_gets_a_clear_error(
         ("a.txt", "x\n", [], Exit.USAGE, "is not an export"),
         ("a.xlsx", "PK\x03\x04", ["--key", "id"], Exit.USAGE, "save the sheet as CSV"),
         ("a.csv", "id\n", ["--key", "id", "--delimiter", ";;"], Exit.USAGE, "give one character"),
-        ("a.json", "[]", ["--format", "json", "--delimiter", ";"], Exit.USAGE, "--delimiter is for CSV and TSV"),
+        ("a.json", "[]", ["--format", "json", "--delimiter", ";"], Exit.USAGE, "are for CSV and TSV"),
         ("a.csv", "id\n", ["--key", "id", "--encoding", "ansi!"], Exit.USAGE, "not a text encoding"),
         ("a.csv", "id\n", ["--key", "id", "--encoding", "hex"], Exit.USAGE, "not a text encoding"),
         ("a.csv", "id\n", ["--key", "id", "--encoding", "idna"], Exit.USAGE, "not a text encoding"),
@@ -374,7 +380,7 @@ def test_the_last_of_several_lines_for_a_key_counts(clusters: tuple[str, str], r
     file = tmp_path / "rows.jsonl"
     several = '{"key": "row", "values": [{"value": "1"}, {"value": "2"}]}'
     file.write_text(f'\ufeff{several}\n{{"key": "row", "value": "last"}}\n', encoding="utf-8")
-    assert run("import", str(file), "--json", "--at", clusters[1]).object["written"] == 2
+    assert run("import", str(file), "--json", "--accept=duplicates", "--at", clusters[1]).object["written"] == 2
     with Client(clusters[1]) as client:
         assert client.get(b"row").values == [b"last"]
 
@@ -393,7 +399,7 @@ def test_batches_that_share_a_key_are_written_one_after_the_other(
     monkeypatch.setattr(RestoreCalls, "restore_many", watched)
     file = tmp_path / "rows.jsonl"
     file.write_text("".join(f'{{"key": "often", "value": "{number}"}}\n' for number in range(3000)))
-    assert run("import", str(file), "--json", "--at", clusters[1]).object["written"] == 3000
+    assert run("import", str(file), "--json", "--accept=duplicates", "--at", clusters[1]).object["written"] == 3000
     assert events == ["begun", "ended"] * max(2, len(events) // 2)
     with Client(clusters[1]) as client:
         assert client.get(b"often").values == [b"2999"]

@@ -1,4 +1,4 @@
-"""An import from a file names what it ignores, and takes --prefix, --ttl and --dry-run."""
+"""An import from a file refuses what it would lose, and takes --prefix, --ttl and --dry-run."""
 
 import json
 import time
@@ -54,18 +54,67 @@ def in_an_hour():
         ({"key": "k", "value": "v", "atomic": True}, "atomic", "item_of"),
         ({"key": "k", "value": "v", "item": "tea"}, "item", "item_of"),
         ({"key": "k", "value": "v", "owner": "ada"}, "owner", "--key"),
+        ({"key": "k", "value": "v", "cluster": "eu"}, "cluster", "--key"),
         ({"key": "other", "key_b64": "aw==", "value": "v"}, "key", "--key"),
         ({"key": "k", "value": "other", "values": [{"value": "v"}]}, "value", "--key"),
         ({"key": "k", "values": [{"value": "v", "by": "ada"}]}, "by", "--key"),
     ],
 )
-def test_an_ignored_field_is_named_once_and_the_line_is_still_taken(client, run, line, name, remedy):
-    write_lines({"key": "plain", "value": "v", "expires": 0}, line, line)
+def test_a_field_that_would_be_lost_refuses_the_file(client, run, line, name, remedy):
+    write_lines({"key": "plain", "value": "v", "expires": 0}, line)
     done = run("import", "rows.jsonl")
-    (warning,) = [text for text in done.err.splitlines() if "duplicate" not in text]
-    assert f"line 2: the field '{name}' is ignored" in warning
-    assert remedy in warning
+    assert f"line 2: the field '{name}' would be lost" in done.err
+    assert (done.status, remedy in done.err, listing(run)) == (4, True, [])
+    done = run("import", "rows.jsonl", "--accept", "unused")
     assert (done.status, client.get("k").value, client.get("k").expires) == (0, b"v", None)
+
+
+def test_a_part_of_an_export_is_imported_only_on_request(client, run, tmp_path):
+    for key in "abc":
+        client.put(key, "v")
+    assert run("export", "all.jsonl").status == run("export", "none.jsonl", "--prefix", "z").status == 0
+    first, middle, last = (tmp_path / "all.jsonl").read_text().splitlines(keepends=True)
+    clear(run)
+    for part in (first + middle, middle + last, first + last, first + middle + last[:-3]):
+        (tmp_path / "part.jsonl").write_text(part)
+        assert (run("import", "part.jsonl", "--as-new").status, listing(run)) == (4, [])
+    (tmp_path / "part.jsonl").write_text(first)
+    assert run("import", "part.jsonl", "--as-new", "--accept", "incomplete").out == b"1 key written\n"
+    (tmp_path / "twice.jsonl").write_text((last + middle + first) * 2)
+    assert run("import", "twice.jsonl", "--as-new").status == run("import", "none.jsonl").status == 0
+    assert len(listing(run)) == 3
+
+
+def test_only_exported_lines_leave_a_newer_value_alone(client, run):
+    client.put("price", "newer")
+    exported = {"key": "price", "value": "older", "cluster": "ab" * 16}
+    siblings = exported | {"key": "equal siblings", "values": [{"value": "v", "expires": 4e9}, {"value": "v"}]}
+    del siblings["value"]
+    write_lines(exported, siblings)
+    done = run("import", "rows.jsonl")
+    assert (done.status, b"--as-new" in done.out, client.get("price").values) == (0, True, [b"newer"])
+    assert [version.end > 0 for version in client.get("equal siblings").versions] == [True, False]
+    write_lines(exported, exported | {"value": "last"})
+    assert "--as-new" in run("import", "rows.jsonl", "--accept", "duplicates").err
+    assert run("import", "rows.jsonl", "--accept", "duplicates", "--as-new").status == 0
+    assert client.get("price").values == [b"last"]
+    write_lines({"key": "price", "value": "own"})
+    assert (run("import", "rows.jsonl").status, client.get("price").values) == (0, [b"own"])
+
+
+def test_a_databases_file_takes_its_dialect_and_columns(client, run, tmp_path):
+    (tmp_path / "users.txt").write_text("1\tAda\\tL.\t\\N\n", encoding="utf-8-sig")
+    words = ["import", "users.txt", "--key", "id", "--columns", "id,name,town", "--encoding", "utf-8"]
+    assert "--dialect dump" in run(*words).err
+    assert run(*words, "--dialect", "dump").status == 0
+    assert json.loads(client.get("1").value) == {"id": "1", "name": "Ada\tL.", "town": None}
+
+
+def test_an_export_is_private_even_if_its_file_was_there(run, tmp_path):
+    (tmp_path / "all.dyn").touch(0o644)
+    for name in ("all.dyn", "all.jsonl"):
+        assert run("export", name).status == 0
+        assert (tmp_path / name).stat().st_mode & 0o777 == 0o600
 
 
 def test_own_rows_get_the_prefix_and_the_ttl_and_a_dry_run_writes_nothing(client, run, tmp_path):
@@ -106,7 +155,9 @@ def test_of_an_export_the_prefix_chooses_keys_of_every_kind(cluster, client, run
     assert client.get("a/").expires == in_an_hour()
     assert client.atomic.get("a/").expires == in_an_hour()
     assert client.get("a/own").expires > time.time() + 4 * HOUR_S
-    assert "no key of the file begins with the prefix" in run("import", file, "--prefix", "c/").err
+    none = run("import", file, "--prefix", "c/")
+    assert (none.status, "no key of the file begins with the prefix" in none.err) == (4, True)
+    assert run("import", file, "--prefix", "c/", "--accept", "empty").status == 0
 
 
 def test_tables_are_chosen_by_the_prefix_and_counted_by_a_dry_run(cluster, run):
@@ -132,8 +183,9 @@ def test_tables_are_chosen_by_the_prefix_and_counted_by_a_dry_run(cluster, run):
         assert dry.out == b"table users: 2 items at most would be written\n"
         words = ["import", "all.dynafast", "--as-new", "--prefix", "ord"]
         assert run(*words, "--dry-run").out.endswith(b"\ntable orders: 1 item at most would be written\n")
-        assert counts() == [0, 0]
         assert "--ttl does not apply to DynamoDB tables" in run(*words, "--ttl", "1h").err
+        assert counts() == [0, 0]
+        assert run(*words, "--ttl", "1h", "--accept", "unused").status == 0
         assert counts() == [1, 0]
     gateway.kill()
     assert run("import", "all.dynafast", "--table", "users", "--ttl", "1h").status == 2

@@ -107,8 +107,9 @@ def test_a_table_is_imported_as_items(client: Client, run: Command, tmp_path: Pa
         file.write_text(f"who,day\nann,02\nann,{bad}\n")
         assert "line 3" in run(*words).err
         assert not client.sorted_map(b"ann")
-    file.write_text("who,day\nann,02\nann,01\nann,02\n")
+    file.write_text("who,day,n\nann,02,1\nann,01,2\nann,02,3\n")
     assert "duplicate key 'ann' with item '02'" in run(*words).err
+    assert run(*words, "--accept", "duplicates").status == 0
     assert [json.loads(value)["day"] for value in client.sorted_map(b"ann").values()] == ["01", "02"]
 
 

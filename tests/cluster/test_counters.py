@@ -167,10 +167,10 @@ def clients(pair):
 
 @pytest.fixture
 def command(capfd):
-    def run(cluster, *words):
+    def run(cluster, *words, expected=0):
         status = main([*map(str, words), "--at", cluster.addresses[0]])
         said = " ".join("".join(capfd.readouterr()).split())
-        assert status == 0, said
+        assert status == expected, said
         return said
 
     return run
@@ -216,7 +216,7 @@ def test_a_restore_takes_a_counter_back_as_a_whole(pair, clients, command, tmp_p
 
 
 @pytest.mark.parametrize("file", ["all.dyn", "all.jsonl"])
-def test_an_import_moves_a_counter_and_warns_if_it_mixes_two(pair, clients, command, tmp_path, file):
+def test_an_import_moves_a_counter_and_fails_if_it_mixes_two(pair, clients, command, tmp_path, file):
     count_to_111(clients[0])
     command(pair[0], "export", tmp_path / file)
     options = ["--as-new"]  # earlier tests have left tombstones
@@ -224,7 +224,8 @@ def test_an_import_moves_a_counter_and_warns_if_it_mixes_two(pair, clients, comm
         assert "counter" not in command(pair[1], "import", tmp_path / file, *options)
     clients[1].counter("views").add(2)
     assert clients[1].counter("views").value() == 113
-    assert "views is 113, and 111 in the file" in command(pair[1], "import", tmp_path / file, *options)
+    assert "views is 113, and 111 in the file" in command(pair[1], "import", tmp_path / file, *options, expected=4)
+    command(pair[1], "import", tmp_path / file, *options, "--accept", "differences")
 
 
 def test_counters_survive_a_clock_that_was_a_year_ahead(pair, clients, command, tmp_path):

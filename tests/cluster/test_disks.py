@@ -141,6 +141,6 @@ def test_what_is_readable_of_a_last_copy_is_exported(tmp_path: Path, offset: int
         assert all(f"partition {partition} cannot be read in full" in result.stderr for partition in lost)
     with Cluster(nodes=1, partitions=8) as cluster, cluster.client() as client:
         imported = run(cluster, "import", tmp_path / "a.dyn")
-        assert imported.returncode == 0
-        assert "lacks keys that were unreadable" in imported.stderr
+        assert (imported.returncode, "--accept incomplete" in imported.stderr) == (4, True)
         assert set(client.scan()) == saved
+        assert run(cluster, "import", tmp_path / "a.dyn", "--accept", "incomplete").returncode == 0

@@ -4,6 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.exporting import export
 from dynafast.copies.pipeline import Meter
 from dynafast.sim.machines.world import SECOND
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("is_stuck", [False, True])
-def test_an_export_has_a_hinted_delete_or_warns(tmp_path, is_stuck):
+def test_an_export_has_a_hinted_delete_or_is_incomplete(tmp_path, is_stuck):
     results = []
 
     @shaped(nodes=5)
@@ -29,8 +30,12 @@ def test_an_export_has_a_hinted_delete_or_warns(tmp_path, is_stuck):
             results.append(JobProcess(job, pair.source, pair.source).wait("story").result)
 
     Pair.play(scenario, None)
-    ((keys, warnings),) = results
+    ((keys, gaps),) = results
     if is_stuck:
-        assert "still waits for" in warnings[0]
+        assert "still waits for" in gaps[0]
     else:
-        assert (keys, warnings) == (0, [])
+        assert (keys, gaps) == (0, [])
+    with (tmp_path / "all.dyn").open("rb") as file:
+        reader = ArchiveReader(file)
+        assert sum(map(len, reader.pages())) == keys
+    assert (reader.complete, reader.has_gaps) == (True, is_stuck)

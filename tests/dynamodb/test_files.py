@@ -13,13 +13,15 @@ from boto3.dynamodb.types import TypeDeserializer
 
 from dynafast import BadRequestError
 from dynafast.copies.formats import s3
-from dynafast.copies.formats.rows import Warnings
+from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.table import Layout
 from dynafast.copies.formats.typed import TypedReader
 from dynafast.copies.table_files import TableSource, read_description
 from dynafast.testing import Cluster
 from tests.cluster.command import run, said
 from tests.dynamodb.service import TABLE, item
 
+NONE = Doubts([], print)
 DIGITS = "12345678901234567890123456789012345678"
 RICH = {
     **item(pk="é\U0001f600\n", sk=int(DIGITS), gk="g", lk="l"),
@@ -74,7 +76,7 @@ def read(path):
     found = []
     for file in s3.list_files(path).files:
         with s3.opened(file.path) as source:
-            found += [fields for _, fields in TypedReader("things", Warnings()).items(source)]
+            found += [fields for _, fields in TypedReader("things", NONE).items(source)]
     return found
 
 
@@ -116,7 +118,7 @@ def test_a_scan_is_not_held_in_memory(tmp_path):
     tracemalloc.start()
     try:
         with s3.opened(file) as source:
-            assert sum(1 for _ in TypedReader("things", Warnings()).items(source)) == 5000
+            assert sum(1 for _ in TypedReader("things", NONE).items(source)) == 5000
         assert tracemalloc.get_traced_memory()[1] < file.stat().st_size / 5
     finally:
         tracemalloc.stop()
@@ -194,16 +196,16 @@ HIVE = "".join("\x02".join(f"{n}\x03{json.dumps(v)}" for n, v in one.items()) + 
 
 @pytest.fixture
 def load(tmp_path, description):
-    """Return a function that gives the items and the warnings of a file, or else of the directory ``in``."""
+    """Return a function that gives the items of a file, or else of the directory ``in``."""
 
-    def load(content=None, delimiters=None):
-        path, warnings = tmp_path / "in", []
+    def load(content=None, delimiters=None, accept=()):
+        path = tmp_path / "in"
         if content is not None:
             path.write_text(content if isinstance(content, str) else json.dumps(content, indent=2))
-        asked = s3.TableFiles(path, "copy", description, None, False, "things", delimiters)
-        source = TableSource(asked, None, warnings.append)
+        asked = s3.TableFiles(path, "copy", description, None, False, "things", delimiters and Layout(delimiters))
+        source = TableSource(asked, None, Doubts(map(Doubt, accept), print))
         source.check(print)
-        return [one.attributes for _, one in source.items()], " ".join(warnings)
+        return [one.attributes for _, one in source.items()]
 
     return load
 
@@ -223,7 +225,7 @@ def load(tmp_path, description):
     ids=["batch", "cli input", "batches", "bare requests", "workbench", "pipeline", "pipeline 2", "hive"],
 )
 def test_the_files_of_amazons_tools_are_loaded(load, content):
-    assert load(content) == (ITEMS, "")
+    assert load(content) == ITEMS
 
 
 @pytest.mark.parametrize(
@@ -247,14 +249,15 @@ def test_or_their_format_is_named(load, content, cause):
         load(content)
 
 
-def test_requests_for_other_tables_are_left_out_with_a_warning(load):
-    items, warnings = load({"others": puts([item(a="b")]), "things": puts(ITEMS)})
-    assert (items, "'others' are left out" in warnings) == (ITEMS, True)
+def test_requests_for_other_tables_are_left_out_only_on_request(load):
+    requests = {"others": puts([item(a="b")]), "things": puts(ITEMS)}
+    with pytest.raises(BadRequestError, match=r"other tables: 'others'.*--accept unused"):
+        load(requests)
+    assert load(requests, accept=["unused"]) == ITEMS
 
 
 def test_csv_takes_its_types_from_its_header_or_else_from_the_table(load):
-    items, warnings = load('"pk","sk","age","note"\n"007","1.0","30",""\n', ",")
-    assert (items, "become strings" in warnings) == ([item(pk="007", sk=1, age="30")], True)
+    assert load('"pk","sk","age","note"\n"007","1.0","30",""\n', ",") == [item(pk="007", sk=1, age="30")]
     header = '"pk (S)","sk (N)","tags (SS)","sizes (NS)","on (BOOL)","parts (L)","note (S)"\n'
     row = '"7","1","{ ""a"", ""b"" } ","{ 1, 2.5 }","true","[ { ""N"" : ""1"" } ]",\n'
     rich = {
@@ -263,24 +266,33 @@ def test_csv_takes_its_types_from_its_header_or_else_from_the_table(load):
         "on": {"BOOL": True},
         "parts": {"L": [{"N": "1"}]},
     }
-    assert load(header + row) == ([item(pk="7", sk=1) | rich], "")
+    assert load(header + row) == [item(pk="7", sk=1) | rich]
 
 
 def test_a_csv_header_that_differs_from_the_table(load):
-    assert load("pk (s),sk (n),PK (n)\na,1,\n") == ([item(pk="a", sk=1)], "")
+    assert load("pk (s),sk (n),PK (n)\na,1,\n") == [item(pk="a", sk=1)]
     with pytest.raises(BadRequestError, match="the file has 'PK'"):
         load("PK,SK\na,1\n", ",")
     with pytest.raises(BadRequestError, match=r"no field 'pk'.*the table's partition key"):
         load("id,sk\na,1\n", ",")
 
 
-@pytest.mark.parametrize("content", ["", "\ufeff\r\n", '""\n', '"pk","sk"\n', '"pk (S)","sk (N)"\n'])
-def test_an_empty_csv_file_has_no_items(tmp_path, description, content):
-    path, warnings = tmp_path / "results.csv", []
-    path.write_text(content)
-    asked = s3.TableFiles(path, "copy", description, None, False, "things", None)
-    TableSource(asked, None, warnings.append).check(print)
-    assert warnings == ["there are no items"]
+@pytest.mark.parametrize("content", ["[]", scan_output([]), '"pk (S)","sk (N)"\n'])
+def test_a_file_may_have_no_items(load, content):
+    assert load(content) == []
+
+
+@pytest.mark.parametrize("content", ["", "\ufeff\r\n"])
+def test_an_empty_file_is_doubtful(load, content):
+    with pytest.raises(BadRequestError, match=r"the file is empty.*--accept empty"):
+        load(content)
+    assert load(content, accept=["empty"]) == []
+
+
+def test_a_description_with_a_kms_key_is_doubtful(tmp_path):
+    (file := tmp_path / "table.json").write_text(json.dumps(TABLE | {"SSEDescription": {"Status": "ENABLED"}}))
+    with pytest.raises(BadRequestError, match=r"a KMS key.*--accept differences"):
+        read_description(file, "things", NONE)
 
 
 def test_a_description_may_have_numbers_and_booleans_in_quotes(tmp_path):
@@ -289,7 +301,7 @@ def test_a_description_may_have_numbers_and_booleans_in_quotes(tmp_path):
         table = TABLE | capacity | {"BillingMode": "PROVISIONED", "StreamSpecification": {"StreamEnabled": enabled}}
         table["GlobalSecondaryIndexes"] = [index | capacity for index in TABLE["GlobalSecondaryIndexes"]]
         (tmp_path / "table.json").write_text(json.dumps(table))
-        return read_description(tmp_path / "table.json", "things", print)
+        return read_description(tmp_path / "table.json", "things", NONE)
 
     assert described("5", "false") == described(5.0, None) == described(5, False)
     with pytest.raises(BadRequestError, match="ReadCapacityUnits must be a whole number, not 'five'"):
@@ -306,16 +318,18 @@ def test_a_data_pipeline_export_must_have_the_files_of_its_manifest(load, tmp_pa
     with pytest.raises(BadRequestError, match="lacks the data file '9a52'"):
         load()
     (directory / "9a52").write_text(lines(pipeline_items()[1:]))
-    assert load() == (ITEMS, "")
+    assert load() == ITEMS
 
 
 def test_a_scan_is_incomplete_if_its_last_page_has_a_continuation(load, tmp_path):
     (directory := tmp_path / "in").mkdir()
     (directory / "page-9.json").write_text(scan_output(ITEMS[:1], NextToken="more"))
     (directory / "page-10.json").write_text(scan_output(ITEMS[1:2]))
-    assert "incomplete" not in load()[1]
+    assert load() == ITEMS[:2]
     (directory / "segment-2.json").write_text(scan_output(ITEMS[2:], LastEvaluatedKey=item(pk="p", sk=2)))
-    assert "incomplete" in load()[1]
+    with pytest.raises(BadRequestError, match=r"scan is incomplete.*--accept incomplete"):
+        load()
+    assert load(accept=["incomplete"]) == ITEMS
 
 
 @pytest.fixture(scope="module")
@@ -337,20 +351,24 @@ def description(tmp_path):
 
 
 def test_a_described_stream_is_kept_and_checked(description):
-    assert read_description(description, "things", print).view == "NEW_IMAGE"
+    assert read_description(description, "things", NONE).view == "NEW_IMAGE"
     described = description.read_text()
     description.write_text(described.replace('"StreamEnabled": true', '"StreamEnabled": false'))
-    assert read_description(description, "things", print).view is None
+    assert read_description(description, "things", NONE).view is None
     description.write_text(described.replace("NEW_IMAGE", "SOME_IMAGE"))
     with pytest.raises(BadRequestError, match="streamViewType"):
-        read_description(description, "things", print)
+        read_description(description, "things", NONE)
 
 
 def test_every_kind_of_value_survives_a_round_trip(cluster, db, description, tmp_path):
     amazon_export(tmp_path / "in")
-    status, text = said(run(cluster, "import", tmp_path / "in", "--table", "first", "--description", description))
-    assert (status, "4 items written" in text, "gets no stream" in text) == (0, True, True), text
+    words = ["import", tmp_path / "in", "--table", "first", "--description", description]
+    status, text = said(run(cluster, *words))
+    assert (status, "4 items written" in text, "gets no stream" in text) == (4, True, True), text
+    status, text = said(run(cluster, *words, "--accept", "differences"))
+    assert (status, "lacks the saved stream" in text) == (0, True), text
     assert run(cluster, "export", tmp_path / "out", "--table", "first").returncode == 0
+    assert {path.stat().st_mode & 0o777 for path in (tmp_path / "out").rglob("*") if path.is_file()} == {0o600}
     [summary] = (tmp_path / "out").glob("AWSDynamoDB/*/manifest-summary.json")
     entries = (tmp_path / "out" / json.loads(summary.read_text())["manifestFilesS3Key"]).read_text().splitlines()
     packed = b"".join((tmp_path / "out" / json.loads(entry)["dataFileS3Key"]).read_bytes() for entry in entries)
@@ -364,15 +382,24 @@ def test_every_kind_of_value_survives_a_round_trip(cluster, db, description, tmp
     assert TypeDeserializer().deserialize(got["sk"]) == Decimal(DIGITS)
     assert (got["binary"]["B"], got["numbers"], got["Item"]) == (bytes(range(256)), RICH["numbers"], RICH["Item"])
 
+    newer = ITEMS[1] | item(gk="newer")
+    db.put_item(TableName="first", Item=newer)
+    for options, expected in (([], newer), (["--as-new"], ITEMS[1])):
+        assert run(cluster, "import", tmp_path / "out", "--table", "first", *options).returncode == 0
+        assert db.get_item(TableName="first", Key=item(pk="p", sk=0))["Item"] == expected
 
-def test_a_table_that_exists_gets_the_last_of_equal_keys_and_doubts_are_named(cluster, db, tmp_path):
+
+def test_a_table_that_exists_gets_the_last_of_equal_keys_once_each_doubt_is_accepted(cluster, db, tmp_path):
     db.create_table(**{**TABLE, "TableName": "existing"})
     db.put_item(TableName="existing", Item=item(pk="p", sk=1, gk="old"))
     items = [item(pk="p", sk=1, gk="first"), item(pk="p", sk=1.0, gk="last"), item(pk="p", sk=2, gk=7)]
     (file := tmp_path / "scan.json").write_text(scan_output(items, NextToken="more"))
-    status, text = said(run(cluster, "import", file, "--table", "existing"))
-    assert status == 0
-    assert all(doubt in text for doubt in ("duplicate key", "index global leaves out", "scan is incomplete")), text
+    words = ["import", file, "--table", "existing"]
+    for doubt in ("differences", "incomplete", "duplicates"):
+        status, text = said(run(cluster, *words))
+        assert (status, f"--accept {doubt}" in text, db.scan(TableName="existing")["Count"]) == (4, True, 1), text
+        words += ["--accept", doubt]
+    assert run(cluster, *words).returncode == 0
     assert db.scan(TableName="existing", IndexName="global")["Items"] == [item(pk="p", sk=1, gk="last")]
 
 

@@ -10,7 +10,7 @@ from dynafast import UnavailableError
 from dynafast.access import Level
 from dynafast.cli.main import main
 from dynafast.client.calls import Call
-from dynafast.copies import sources
+from dynafast.copies import exporting, sources
 from dynafast.testing import Cluster
 from tests.cluster.command import run, said
 from tests.dynamodb.service import TABLE, item
@@ -89,10 +89,11 @@ def test_items_without_their_definition_need_a_table_and_a_cut_file_fails(cluste
     file.write_text("".join(line for line in file.read_text().splitlines(True) if '"item_of": ""' not in line))
     cut.write_bytes(cut.read_bytes()[:-5])
     db.delete_table(TableName="orphans")
-    status, text = said(run(cluster, "import", file, "--as-new"))
+    words = ["import", file, "--as-new", "--accept", "incomplete"]
+    status, text = said(run(cluster, *words))
     assert (status, "Create the table, and import again" in text) == (4, True), text
     create(db, "orphans", [])
-    assert run(cluster, "import", file, "--as-new").returncode == 0
+    assert run(cluster, *words).returncode == 0
     assert scan(db, "orphans") == ITEMS
     status, text = said(run(cluster, "import", cut, "--table", "orphans", "--as", "cut"))
     assert (status, "the end of the export is missing" in text) == (4, True), text
@@ -130,7 +131,28 @@ def test_json_lines_that_have_skipped_keys_fail(cluster, db, tmp_path, monkeypat
         patched.setattr(Call, "_scan", first_partition_unreadable)
         assert main(["export", str(file), "--skip-unreadable", "--at", cluster.addresses[0]]) == 4
     status, text = said(run(cluster, "import", file, "--table", "gaps", "--as", "gaps-copy"))
-    assert (status, "--skip-unreadable" in text) == (4, True), text
+    assert (status, "incomplete when it was written" in text) == (4, True), text
+
+
+def test_items_without_their_definition_fail_the_export_even_after_an_interruption(cluster, db, tmp_path, monkeypatch):
+    def unavailable(_call, prefix):
+        raise UnavailableError(f"no quorum for {prefix}")
+
+    def export(name, prefix):
+        return main(["export", str(tmp_path / name), "--prefix", prefix, "--at", cluster.addresses[0]])
+
+    create(db, "undefined")
+    with monkeypatch.context() as patched:
+        patched.setattr(exporting, "definitions", unavailable)
+        assert [export("keys.dyn", "no table"), export("a.jsonl", "undefined"), export("a.dyn", "undefined")] == [
+            0,
+            4,
+            4,
+        ]
+    for name in ("a.jsonl", "a.dyn"):
+        assert "incomplete when it was written" in said(run(cluster, "import", tmp_path / name))[1]
+    (tmp_path / "a.dyn").write_bytes((tmp_path / "a.dyn").read_bytes()[:-5])
+    assert export("a.dyn", "undefined") == 4
 
 
 def test_a_token_with_a_prefix_saves_and_restores_its_tables_without_a_gateway(tmp_path):

@@ -75,7 +75,7 @@ def test_a_reset_brings_back_indexes_and_ttl_and_fills_them_without_a_janitor(sh
     add_index(shop, "colors", "size")
     add_index(shop, "sizes")
     shop.put(item("new", 99, color="red", until=int(shop.memory.now) + 1000))
-    assert len(restore(shop, saved, Mode.FILL).warnings) == 2
+    assert len(restore(shop, saved, Mode.FILL).shortfalls) == 2
     assert restore(shop, saved, Mode.RESET).warnings == ["the index sizes is not in the saved table, and is deleted"]
     assert list(shop.table.indexes) == ["colors"]
     assert not shop.table.indexes["colors"].backfilling

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO
 
 from dynafast.copies.backups.files import FAMILY, INDEX, number_of
-from dynafast.files import private as private
+from dynafast.files import private
 
 LOCK, PARTIAL = "lock", ".partial"
 _UNFINISHED = re.compile(rf"({INDEX}|[0-9]{{8}}\.backup)\{PARTIAL}")

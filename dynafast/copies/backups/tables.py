@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from dynafast.copies.backups.repository import BackupError
+from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.formats.rows import name_list
 from dynafast.copies.jobs import Job
 from dynafast.copies.operations import new_context, perform
@@ -64,7 +65,7 @@ class Tables:
         for name in self._orphans:
             warn(f"the table {name!r} is left out, since it was created or deleted while the backup was made")
         context, remedy = (yield from new_context()), "Run the restore again with --overwrite"
-        loader = Loader(context, meter, warn, remedy, removes=True, exact=self._exact)
+        loader = Loader(context, meter, Doubts([Doubt.DIFFERENCES], warn), remedy, removes=True, exact=self._exact)
         outcomes = yield from loader.load_saved(self._saved, self._names, Mode.RESET, _check_defined)
         for name in self._surplus:
             try:

@@ -8,14 +8,16 @@ values has a list ``values`` of objects with ``value`` and ``expires``, the olde
 An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``. An earlier release therefore
 refuses the line, where it would otherwise overwrite the key's own value.
 
-An export with DynamoDB tables is useless in part, so its first and last lines have the fields `BEGINS` and `ENDS`.
-These are not lines of their own, because programs expect a key or an item in every line.
+The first line of an export has the field `BEGINS`, and the last one has `ENDS`, with the number of lines. These are not
+lines of their own, because programs expect a key or an item in every line. Exports before 0.6.0 have these fields only
+if they have DynamoDB tables, and ``true`` in the place of the number.
 
 People's own files have any fields. One of them is the key, and the value is the whole object.
 """
 
 import base64
 import json
+import re
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -26,50 +28,60 @@ from dynafast._ext.keys import split_item
 from dynafast.client.calls.items import Items
 from dynafast.client.results import GetResult
 from dynafast.copies import archive
+from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.extent import OBJECT_LIMIT, Limit
 from dynafast.copies.formats.objects import Item, read_objects
-from dynafast.copies.formats.rows import TextRow, Warnings, excerpt, find_name, name_list, version_of
+from dynafast.copies.formats.rows import TextRow, excerpt, find_name, name_list, version_of
 from dynafast.copies.formats.source import SourceFile
 from dynafast.errors import BadRequestError, TooLargeError
-from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VALUE_MAX, VERSIONS_MAX_COUNT
+from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VERSIONS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, is_uint
+from dynafast.wording import count_text
 
-OBJECT_MAX = 4 * VALUE_MAX  # characters of a user's object; allows for indentation
-EXPORT_LINE_MAX = 7 * RECORD_MAX  # a control character takes six characters in JSON
+# A control character takes six characters in JSON. A line has a few hundred elements at most, so they may cost much.
+EXPORT_LINE_LIMIT = Limit(7 * RECORD_MAX, 4096)
 BEGINS, ENDS, HAS_GAPS = "export_begins", "export_ends", "export_has_gaps"
-
-UNUSED_MAX = 1000  # names of unused fields that are remembered
+# An earlier expiry, before September 2001, is surely meant as a duration.
+EXPIRES_MIN = 10**9
 
 _REMEDIES = {
-    "ttl": "give 'expires' in Unix seconds, or pass --ttl",
+    "ttl": "give 'expires' in Unix seconds instead, or pass --ttl",
     "atomic": "it applies only to an item, whose line has 'item_of' in the place of 'key'",
     "item": "the line of an item has 'item_of' in the place of 'key'",
 }
+# mongoexport wraps an id in an object with one of these names.
+_ID_WRAPPERS = ("$oid", "$numberLong", "$numberInt")
 
+_is_cluster_id = re.compile("[0-9a-f]{32}").fullmatch
 _as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would make an encoder for each row
 
 
 class LineWriter:
-    """Writes an export of the cluster with the id *cluster*. *marked*: whether to mark its first and last lines."""
+    """Writes an export of the cluster with the id *cluster*."""
 
-    def __init__(self, text: TextIO, cluster: str, *, marked: bool) -> None:
-        self._text, self._cluster, self._marked = text, cluster, marked
+    def __init__(self, text: TextIO, cluster: str) -> None:
+        self._text = text
+        self._cluster = cluster
+        self._count = 0
         self._held: dict[str, Any] | None = None  # the latest line, which may be the last
 
     def write(self, page: Iterable[archive.Row]) -> None:
         """Write one page of a scan."""
         for row in page:
             fields = _fields_of(row, self._cluster)
-            if self._held is not None:
-                self._text.write(_as_json(self._held) + "\n")
-            elif self._marked:
+            if self._held is None:
                 fields[BEGINS] = True
+            else:
+                self._text.write(_as_json(self._held) + "\n")
             self._held = fields
+            self._count += 1
 
     def finish(self, *, has_gaps: bool) -> None:
-        """Write the last line. *has_gaps*: whether unreadable keys were skipped."""
+        """Write the last line. *has_gaps*: whether the export may lack keys or writes."""
         if self._held is not None:
-            if self._marked:
-                self._held |= {ENDS: True, HAS_GAPS: True} if has_gaps else {ENDS: True}
+            self._held[ENDS] = self._count
+            if has_gaps:
+                self._held[HAS_GAPS] = True
             self._text.write(_as_json(self._held) + "\n")
 
 
@@ -95,38 +107,37 @@ class _Fields:
 
 
 @dataclass(slots=True)
-class Marks:
+class _Marks:
     """What the marks in a file say. It may hold several exports, and its lines may have been sorted.
 
     Attributes:
         unfinished: how many more exports begin than end.
-        has_gaps: whether one has skipped unreadable keys.
+        missing: how many more lines their ends count than the file has.
+        has_gaps: whether one was incomplete when it was written.
     """
 
     unfinished: int = 0
+    missing: int = 0
     has_gaps: bool = False
 
     def note(self, fields: _Fields) -> None:
-        """Count the marks of one line."""
+        """Count one line."""
         self.unfinished += fields.has(BEGINS) - fields.has(ENDS)
+        count = fields.get(ENDS, 0)
+        self.missing += (count if isinstance(count, int) else 0) - 1
         self.has_gaps |= fields.has(HAS_GAPS)
 
-
-class UnusedFields:
-    """Warns once of each field that the lines of an export have, and that an import does not use."""
-
-    def __init__(self, warnings: Warnings) -> None:
-        self._warnings = warnings
-        self._seen: set[str] = set()
-
-    def note(self, line: int, names: Iterable[str]) -> None:
-        """Take the unused fields of a line that is valid."""
-        for name in names:
-            if name not in self._seen and len(self._seen) < UNUSED_MAX:
-                self._seen.add(name)
-                remedy = _REMEDIES.get(name, "to store each whole object as the value, pass --key FIELD")
-                text = f"the field {excerpt(name)} is ignored, here and in any later line: {remedy}"
-                self._warnings.add("ignored fields", line, text)
+    def check(self, doubts: Doubts) -> None:
+        """Judge the whole file."""
+        if self.unfinished > 0:
+            cause = "the end of the export is missing: copy the file again"
+        elif self.missing > 0:
+            cause = f"the export lacks {count_text(self.missing, 'line')}: copy the file again"
+        elif self.has_gaps:
+            cause = archive.GAPS_TEXT
+        else:
+            return
+        doubts.check(Doubt.INCOMPLETE, cause, "import the lines that it has")
 
 
 def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
@@ -159,41 +170,36 @@ def as_item(row: TextRow, field: str) -> TextRow:
         raise BadRequestError(f"line {row.line}: {error}") from error
 
 
-def read_rows(
-    source: SourceFile, field: str | None, cluster: str, marks: Marks | None = None, unused: UnusedFields | None = None
-) -> Iterator[TextRow]:
-    """Yield the rows of a JSON file.
-
-    Args:
-        source: the file.
-        field: the field that holds the key; None: the file is an export.
-        cluster: the id of the cluster that the rows go to.
-        marks: where to count the marks of an export.
-        unused: what gets to see the lines of an export.
+def read_rows(source: SourceFile, field: str | None, doubts: Doubts) -> Iterator[TextRow]:
+    """Yield the rows of a JSON file. *field* holds the key; None: the lines have the fields of an export.
 
     Raises:
-        BadRequestError: an object is malformed. The message names its line.
+        BadRequestError: an object is malformed or doubtful, or the file is only a part of an export.
     """
-    marks = marks or Marks()
-    for item in read_objects(source, EXPORT_LINE_MAX if field is None else OBJECT_MAX):
+    marks = _Marks()
+    for item in read_objects(source, EXPORT_LINE_LIMIT if field is None else OBJECT_LIMIT):
         fields = _Fields(item.fields)
-        own = fields.get("cluster") == cluster
         marks.note(fields)
         try:
-            row = (
-                _exported_row(item.line, fields, unused, own=own) if field is None else _user_row(item, field, own=own)
-            )
+            row = _exported_row(item.line, fields, doubts) if field is None else _user_row(item, fields, field)
         except UnicodeEncodeError:
             raise BadRequestError(f"line {item.line}: a \\u escape is half of a surrogate pair: correct it") from None
         except (ValueError, TypeError, TooLargeError) as error:
             raise BadRequestError(f"line {item.line}: {error}") from error
         yield row
+    marks.check(doubts)
 
 
-def _user_row(item: Item, field: str, *, own: bool) -> TextRow:
+def _origin(fields: _Fields) -> str | None:
+    """Return the id of the cluster that has exported a line. Any other ``cluster`` is the user's own field."""
+    cluster = fields.all.get("cluster")
+    return fields.get("cluster") if isinstance(cluster, str) and _is_cluster_id(cluster) else None
+
+
+def _user_row(item: Item, fields: _Fields, field: str) -> TextRow:
     key = _identifier(item.fields, field, "--key")
-    own = own and not item.fields.keys().isdisjoint(("value", "value_b64", "values"))
-    return TextRow(item.line, key, [version_of(item.one_line().encode())], own)
+    has_value = not item.fields.keys().isdisjoint(("value", "value_b64", "values"))
+    return TextRow(item.line, key, [version_of(item.one_line().encode())], _origin(fields) if has_value else None)
 
 
 def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
@@ -204,6 +210,8 @@ def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
             raise _missing(field, fields, f"name one of them with {option}, or add the field")
         field = names[index]
     value = fields[field]
+    if isinstance(value, dict) and len(value) == 1:
+        value = next((value[name] for name in _ID_WRAPPERS if name in value), value)
     if not isinstance(value, str | int) or isinstance(value, bool) or value == "":
         raise TypeError(
             f"the field {field!r} must be a string or an integer to be {'a key' if option == '--key' else 'a name'},"
@@ -222,7 +230,7 @@ def _stored_key(fields: _Fields) -> bytes:
     return ATOMIC_PREFIX + key if atomic else key
 
 
-def _exported_row(line: int, fields: _Fields, unused: UnusedFields | None, *, own: bool) -> TextRow:
+def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:
     key = _stored_key(fields)
     default = fields.get("expires", 0)
     listed = fields.get("values", [])
@@ -230,20 +238,27 @@ def _exported_row(line: int, fields: _Fields, unused: UnusedFields | None, *, ow
         raise TypeError("the field 'values' must be a list of objects. For other data, name the key with --key FIELD")
     nested = [_Fields(value) for value in listed]
     values = nested if fields.has("values") else [fields]
-    versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default), key)) for value in values]
-    if len(versions) > VERSIONS_MAX_COUNT:
+    most = 1 if key.startswith(ATOMIC_PREFIX) else VERSIONS_MAX_COUNT
+    if not 0 < len(values) <= most:
         raise ValueError(
-            f"a key can have at most {VERSIONS_MAX_COUNT} values, and this one has {len(versions)}: merge some"
+            f"this key has {len(values)} values. It needs at least 1, and can have at most {most}: correct the list"
         )
+    versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default), key)) for value in values]
+    if len(versions) > 1:
+        # An import recognises the siblings that it has written by these ids, and two may have the same value.
+        versions = [one._replace(write_id=b"%d %b" % (index, one.value)) for index, one in enumerate(versions)]
     fence = fields.get("fence", 0)
     if not is_uint(fence) or (fence and not key.startswith(ATOMIC_PREFIX)):
         raise ValueError(
             "the field 'fence' is the fencing token of an atomic key, a whole number: correct or remove it"
         )
-    if unused is not None:
-        for one in (fields, *nested):
-            unused.note(line, one.unread())
-    return TextRow(line, key, versions, own, fence)
+    origin = _origin(fields)
+    for one in (fields, *nested):
+        for name in one.unread():
+            remedy = _REMEDIES.get(name, "pass --key FIELD, which stores each whole object as the value")
+            cause = f"line {line}: the field {excerpt(name)} would be lost: {remedy}"
+            doubts.check(Doubt.UNUSED, cause, "leave out such fields")
+    return TextRow(line, key, versions, origin, fence)
 
 
 def _missing(name: str, fields: dict[str, Any], remedy: str) -> ValueError:
@@ -260,9 +275,9 @@ def _expiry(expires: object, key: bytes) -> int:
     """Return the timestamp for a time in Unix seconds; 0: never."""
     # A Redis client can give an atomic key any expiry that a timestamp holds.
     latest = to_seconds(2**64 - 1) if key.startswith(ATOMIC_PREFIX) else time.time() + TTL_MAX_MS / 1000
-    if not isinstance(expires, int | float) or not 0 <= expires < latest:
+    if not isinstance(expires, int | float) or not (expires == 0 or EXPIRES_MIN <= expires < latest):
         raise ValueError(
-            f"expires must be Unix seconds, at most 100 years ahead, got {excerpt(_as_json(expires))}:"
+            f"expires must be Unix seconds, from 2001 to 100 years ahead, got {excerpt(_as_json(expires))}:"
             " correct it, or leave it out for a value that never expires"
         )
     return from_ms(int(expires * 1000))

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple, TextIO
 
+from dynafast.copies.formats.extent import Extent, Limit, check_extent
 from dynafast.copies.formats.rows import excerpt
 from dynafast.copies.formats.source import INVALID, SourceFile
 from dynafast.errors import BadRequestError
@@ -16,8 +17,10 @@ from dynafast.errors import BadRequestError
 CHUNK_SIZE = 1 << 16  # characters
 TOKEN_MAX = 16  # a syntax error this close to the end of the window may be a token that is cut off
 
-# Commas, and the byte order marks, record separators and end-of-file marks of concatenated files.
-_BETWEEN = re.compile(r"[\s,\ufeff\x1a\x1e]+")
+_BETWEEN = re.compile(r"[\s,]+")
+# No JSON string contains a raw line break.
+_BREAK_BEHIND_PUNCTUATION = re.compile(r"(?<=[,:])[ \t]*\n[ \t\n]*")
+_BREAK = re.compile(r"(?<![ \t])[ \t]*\n[ \t\n]*")
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -32,14 +35,13 @@ class Item(NamedTuple):
         """Return the text without the line breaks and indentation between its tokens."""
         if "\n" not in self.text:
             return self.text
-        parts = (part.strip(" \t") for part in self.text.split("\n"))  # no JSON string contains a raw line break
-        return "".join(f"{part} " if part.endswith((",", ":")) else part for part in parts)
+        return _BREAK.sub("", _BREAK_BEHIND_PUNCTUATION.sub(" ", self.text))
 
 
-def read_objects(source: SourceFile, size_max: int) -> Iterator[Item]:
-    """Yield the objects of *source*, each of at most *size_max* characters. Raises BadRequestError."""
+def read_objects(source: SourceFile, limit: Limit) -> Iterator[Item]:
+    """Yield the objects of *source*, each within the *limit*. Raises BadRequestError."""
     with source.text(newline=None) as text:
-        window = Window(source, text, size_max)
+        window = Window(source, text, limit)
         array: int | None = None  # the line in which the open array starts
         while first := window.peek():
             if first == "{":
@@ -63,8 +65,10 @@ def read_objects(source: SourceFile, size_max: int) -> Iterator[Item]:
 class Window:
     """The part of the text that is in memory. Reading continues at the index `at`, which is in the line `line`."""
 
-    def __init__(self, source: SourceFile, text: TextIO, size_max: int) -> None:
-        self._source, self._text, self._size_max = source, text, size_max
+    def __init__(self, source: SourceFile, text: TextIO, limit: Limit) -> None:
+        self._source = source
+        self._text = text
+        self._limit = limit
         self._buffer = ""
         self.at, self.line = 0, 1
 
@@ -102,22 +106,47 @@ class Window:
 
     def take_object(self) -> Item:
         """Decode the object at the current position, reading on until it is complete."""
-        while True:
-            try:
-                fields, end = _decode(self._buffer, self.at)
-                break
-            except json.JSONDecodeError as error:
-                cut_off = error.pos >= len(self._buffer) - TOKEN_MAX or error.msg.startswith("Unterminated")
-                if not (cut_off and self._read_more()):
-                    raise self._syntax_error(error) from None
-            except (ValueError, RecursionError) as error:
-                cause = "it is nested too deeply" if isinstance(error, RecursionError) else "a number is too long"
-                raise BadRequestError(f"line {self.line}: {cause}: correct or remove this object") from None
+        fields, end = self._decode_small() or self._decode_measured()
         item = Item(self.line, fields, self._buffer[self.at : end])
         if INVALID in item.text:
             raise self._source.encoding_error(self._line_at(self.at + item.text.index(INVALID)))
         self.advance(end)
         return item
+
+    def _decode_small(self) -> tuple[dict[str, Any], int] | None:
+        """Return the fields of the object, and where it ends; None if it must be measured first."""
+        while True:
+            try:
+                fields, end = _decode(self._buffer, self.at)
+            except json.JSONDecodeError as error:
+                if not self._is_cut_off(error):
+                    raise self._syntax_error(error) from None
+                if len(self._buffer) - self.at > CHUNK_SIZE or not self._read_more():
+                    return None
+            except (ValueError, RecursionError):
+                return None
+            else:
+                check_extent(self._buffer[self.at : end], self._limit, self.line)
+                return fields, end
+
+    def _is_cut_off(self, error: json.JSONDecodeError) -> bool:
+        return error.pos >= len(self._buffer) - TOKEN_MAX or error.msg.startswith("Unterminated")
+
+    def _decode_measured(self) -> tuple[dict[str, Any], int]:
+        """Read up to the end of the object, unless it exceeds the limit. Then do as `_decode_small`."""
+        extent = Extent(self._limit, self.line)
+        pieces = [self._buffer[self.at :]]
+        while pieces[-1] and not extent.feed(pieces[-1]):
+            pieces.append(self._text.read(CHUNK_SIZE))
+        self._buffer = "".join(pieces)
+        self.at = 0
+        pieces.clear()
+        try:
+            return _decode(self._buffer)
+        except json.JSONDecodeError as error:
+            raise self._syntax_error(error) from None
+        except ValueError:
+            raise BadRequestError(f"line {self.line}: a number is too long: correct or remove this object") from None
 
     def rest_of_line(self, start: int) -> str:
         """Return the text from an index on, for a message."""
@@ -127,14 +156,8 @@ class Window:
         return self.line + self._buffer.count("\n", self.at, index)
 
     def _read_more(self) -> bool:
-        """Drop what was consumed and at least double the rest. Return False, and change nothing, at the end."""
-        pending = len(self._buffer) - self.at
-        if pending > self._size_max:
-            raise BadRequestError(
-                f"line {self.line}: the object has more than {self._size_max:,} characters. Split it;"
-                " if it wraps a list of rows, save that list alone"
-            )
-        more = self._text.read(max(CHUNK_SIZE, pending))
+        """Drop what was consumed, and read another chunk. Return False, and change nothing, at the end."""
+        more = self._text.read(CHUNK_SIZE)
         if more:
             self._buffer, self.at = self._buffer[self.at :] + more, 0
         return bool(more)

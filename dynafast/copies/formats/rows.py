@@ -1,19 +1,22 @@
 """What all text formats share: the rows that they yield, their limits, and the check of a whole file."""
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from typing import NamedTuple
 
+import xxhash
+
 from dynafast._ext.keys import split_item
 from dynafast.client.results import Version
+from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.states import State, exported_state
 from dynafast.errors import BadRequestError, DynafastError
 from dynafast.limits import KEY_MAX, VALUE_MAX
 
-WARNINGS_MAX = 10  # shown of each kind; the rest are counted
 EXCERPT_MAX = 60  # characters of the user's text in a message
 NAMES_MAX = 20  # columns or fields in a message
+FOLDED_MAX = 1000  # characters of a name that is compared without its case and spaces
 
 
 class TextRow(NamedTuple):
@@ -23,41 +26,20 @@ class TextRow(NamedTuple):
         line: where the row starts, counted from 1.
         key: the key.
         versions: its values, the oldest first.
-        own: whether the row was exported from the cluster that it is imported into.
+        origin: the id of the cluster that has exported the row; None: it is the user's own.
         fence: the fencing token of an atomic key.
     """
 
     line: int
     key: bytes
     versions: Sequence[Version]
-    own: bool = False
+    origin: str | None = None
     fence: int = 0
 
     def state(self) -> State:
         """Return the key's state."""
         state = exported_state(self.key, self.versions) if self.versions else State(self.key, ())
         return state._replace(fence=self.fence) if self.fence else state
-
-
-class Warnings:
-    """Collects the warnings about a file, in bounded memory."""
-
-    def __init__(self) -> None:
-        self._counts: Counter[str] = Counter()
-        self._shown: list[tuple[int, str]] = []
-
-    def add(self, kind: str, line: int, text: str) -> None:
-        """Record a warning. *kind* names all warnings of its sort in the plural, such as "short rows"."""
-        self._counts[kind] += 1
-        if self._counts[kind] <= WARNINGS_MAX:
-            self._shown.append((line, text))
-
-    def __iter__(self) -> Iterator[str]:
-        for line, text in sorted(self._shown):
-            yield f"line {line}: {text}"
-        for kind, count in self._counts.items():
-            if count > WARNINGS_MAX:
-                yield f"{count:,} {kind} in all; the first {WARNINGS_MAX} are shown"
 
 
 def excerpt(text: str) -> str:
@@ -72,7 +54,7 @@ def name_list(names: Sequence[str]) -> str:
 
 def fold(name: str) -> str:
     """Return the name of a column or field as it is compared if there is no exact match."""
-    return " ".join(name.replace("\ufeff", "").casefold().split())
+    return name if len(name) > FOLDED_MAX else " ".join(name.casefold().split())
 
 
 def find_name(names: Sequence[str], wanted: str) -> int | None:
@@ -89,45 +71,64 @@ def version_of(value: bytes, expiry: int = 0) -> Version:
     return Version(0, 0, 0, b"", value, expiry)
 
 
-def check(rows: Iterable[TextRow], warnings: Warnings, show: Callable[[int], object]) -> int:
-    """Read all of *rows* without writing any, warn about duplicate keys, and return how many rows there are.
+def check_not_blank(source: SourceFile, doubts: Doubts) -> None:
+    """Doubt a file that lacks even a header or an empty list."""
+    if source.is_blank():
+        cause = "the file is empty, so the command that was to write it may have failed"
+        doubts.check(Doubt.EMPTY, cause, "import nothing")
 
-    The keys go to a temporary SQLite database, which sorts them on disk, so memory does not grow with the file. *show*
-    is called now and then with the number of rows so far.
+
+def check(rows: Iterable[TextRow], doubts: Doubts, show: Callable[[int], object]) -> int:
+    """Read all of *rows* without writing any, and return how many there are.
+
+    To find rows that give one key different values, the keys go to a temporary SQLite database. That sorts them on
+    disk, so memory does not grow with the file. *show* is called now and then with the number of rows so far.
 
     Raises:
-        BadRequestError: a row cannot be imported. The message names the line, the cause and the remedy.
+        BadRequestError: a row cannot be imported, or is doubtful. The message names the line, the cause and the remedy.
     """
     import sqlite3  # here: a Python that was built without it still runs every other command
 
-    def keys() -> Iterator[tuple[bytes, int]]:
+    def keys() -> Iterator[tuple[bytes, int, bytes]]:
         for count, row in enumerate(rows, 1):
             _check_limits(row)
             if count % 10_000 == 0:
                 show(count)
-            yield row.key, row.line
+            yield row.key, row.line, _digest(row)
 
+    if Doubt.DUPLICATES in doubts.accepted:
+        return sum(1 for _ in keys())
     try:
         with closing(sqlite3.connect("")) as database:
-            database.execute("CREATE TABLE keys (key BLOB, line INTEGER)")
-            count = database.executemany("INSERT INTO keys VALUES (?, ?)", keys()).rowcount
+            database.execute("CREATE TABLE keys (key BLOB, line INTEGER, digest BLOB)")
+            count = database.executemany("INSERT INTO keys VALUES (?, ?, ?)", keys()).rowcount
             database.execute("CREATE INDEX by_key ON keys (key)")
-            for key, line, first in database.execute(_DUPLICATES):
-                parts = split_item(key) or [key]
-                shown = " with item ".join(excerpt(part.decode(errors="backslashreplace")) for part in parts)
-                warnings.add("duplicate keys", line, f"duplicate key {shown}, first in line {first}; the last row wins")
+            duplicate = database.execute(_FIRST_DUPLICATE).fetchone()
     except sqlite3.OperationalError as error:
         raise DynafastError(f"the keys cannot be checked ({error}): point TMPDIR to a disk with free space") from error
+    if duplicate is not None:
+        key, line, first = duplicate
+        shown = " with item ".join(excerpt(part.decode(errors="backslashreplace")) for part in split_item(key) or [key])
+        cause = f"line {line}: duplicate key {shown}, which has another value in line {first}: remove one of the rows"
+        doubts.check(Doubt.DUPLICATES, cause, "let the last row of each key win")
     return count
 
 
-_DUPLICATES = """
+_FIRST_DUPLICATE = """
 SELECT later.key, later.line, first.line
 FROM (SELECT key, min(rowid) AS position FROM keys GROUP BY key HAVING count(*) > 1) AS repeated
 JOIN keys AS first ON first.rowid = repeated.position
-JOIN keys AS later ON later.key = repeated.key AND later.rowid > repeated.position
-ORDER BY later.rowid
+JOIN keys AS later ON later.key = repeated.key AND later.digest != first.digest
+ORDER BY later.rowid LIMIT 1
 """
+
+
+def _digest(row: TextRow) -> bytes:
+    digest = xxhash.xxh3_64(seed=row.fence)
+    for version in row.versions:
+        digest.update(b"%d %d " % (version.end, len(version.value)))
+        digest.update(version.value)
+    return digest.digest()
 
 
 def _check_limits(row: TextRow) -> None:

@@ -21,9 +21,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from dynafast.copies.backups.directory import sync_directory, sync_file
+from dynafast.copies.formats.extent import OBJECT_LIMIT
 from dynafast.copies.formats.objects import read_objects
 from dynafast.copies.formats.rows import excerpt, name_list
 from dynafast.copies.formats.source import SourceFile
+from dynafast.copies.formats.table import Layout
 from dynafast.errors import BadRequestError
 from dynafast.files import private
 
@@ -31,7 +33,6 @@ SUMMARY, FILES, STARTED = "manifest-summary.json", "manifest-files.json", "_star
 DESCRIPTION = "table-description.json"
 PIPELINE_MANIFEST = "manifest"
 FORMAT = "DYNAMODB_JSON"
-OBJECT_MAX = 1024 * 1024  # characters of a manifest's entry, or of a description
 FILE_SIZE = 256 * 1024 * 1024  # of a data file, before compression
 
 _is_data = re.compile(r"[^._].*\.(json|jsonl|ndjson)(\.gz)?", re.IGNORECASE).fullmatch
@@ -43,7 +44,7 @@ class TableFiles(NamedTuple):
 
     Attributes:
         saved_name: the table's name in files that can have several.
-        delimiters: if the user says that the file is CSV, those that it may have.
+        layout: that of the file, if the user says that it is CSV.
     """
 
     path: Path
@@ -52,7 +53,7 @@ class TableFiles(NamedTuple):
     encoding: str | None
     as_new: bool
     saved_name: str
-    delimiters: str | None
+    layout: Layout | None
 
 
 class DataFile(NamedTuple):
@@ -66,13 +67,11 @@ class FileListing(NamedTuple):
     """The files to import.
 
     Attributes:
-        description: the file that describes their table, if there is one.
-        warning: why the files may not be all.
+        description: the file that describes their table, which only an export of dynafast has.
     """
 
     files: list[DataFile]
     description: Path | None = None
-    warning: str | None = None
 
 
 @contextmanager
@@ -85,10 +84,25 @@ def opened(path: Path, encoding: str | None = None) -> Iterator[SourceFile]:
             raise BadRequestError(f"{str(path)!r}, {error}") from error
 
 
-def objects_in(path: Path, size_max: int = OBJECT_MAX, encoding: str | None = None) -> list[dict[str, Any]]:
-    """Return the JSON objects of a small file."""
+def objects_in(path: Path, encoding: str | None = None) -> list[dict[str, Any]]:
+    """Return the JSON objects of a manifest or a description."""
     with opened(path, encoding) as source:
-        return [one.fields for one in read_objects(source, size_max)]
+        return all_objects(source)
+
+
+def all_objects(source: SourceFile) -> list[dict[str, Any]]:
+    """Return the JSON objects of a file. Together they may be as large as one object."""
+    objects = []
+    size = 0
+    for one in read_objects(source, OBJECT_LIMIT):
+        size += OBJECT_LIMIT.estimate(one.text)
+        if size > OBJECT_LIMIT.size:
+            raise BadRequestError(
+                f"line {one.line}: the file is too large for a manifest or a description. The limit is {OBJECT_LIMIT}:"
+                " name the right file"
+            )
+        objects.append(one.fields)
+    return objects
 
 
 def is_directory(path: Path) -> bool:
@@ -122,7 +136,7 @@ def list_files(path: Path) -> FileListing:
         raise BadRequestError(f"{str(path)!r} has no manifest, and no .json or .json.gz files: name a file in it")
     files = [DataFile(file) for file in found if file.name != DESCRIPTION]
     description = next((file for file in found if file.name == DESCRIPTION), None)
-    return FileListing(files, description, "there is no manifest, so a missing file would go unnoticed")
+    return FileListing(files, description)
 
 
 def _natural_order(path: Path) -> str:

@@ -3,6 +3,7 @@
 import codecs
 import gzip
 import io
+import json
 import re
 import zlib
 from collections.abc import Iterator
@@ -32,21 +33,6 @@ _UNSUPPORTED = {
     rb".{257}ustar(\x00|  \x00)": "a tar archive: extract it first",
     rb"PAR1\x15|SQLite format 3\x00|%PDF-": "in a binary format: convert it to CSV or JSON Lines first",
 }
-# The UTF-32 LE mark starts with the UTF-16 LE one, so it comes first.
-_BYTE_ORDER_MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-    codecs.BOM_UTF8: "utf-8-sig",
-}
-# Without a mark, wide encodings show by the zero bytes around two leading Latin characters.
-_ZERO_PATTERNS = {
-    rb"([^\0]\0\0\0){2}": "utf-32-le",
-    rb"(\0\0\0[^\0]){2}": "utf-32-be",
-    rb"([^\0]\0){2}": "utf-16-le",
-    rb"(\0[^\0]){2}": "utf-16-be",
-}
 _JSON_START = re.compile(r'\s*(\[\s*)?\{\s*["}]')
 
 
@@ -56,7 +42,7 @@ class SourceFile:
     Args:
         file: open for reading in binary mode, and seekable.
         path: its name.
-        encoding: the text encoding that the user has named; a byte order mark takes precedence.
+        encoding: the text encoding that the user has named; None: the Unicode encoding that the first bytes show.
 
     Attributes:
         is_export: whether it is an export in the binary format.
@@ -76,11 +62,15 @@ class SourceFile:
         for pattern, what in _UNSUPPORTED.items():
             if not self.is_export and re.match(pattern, self._head, re.DOTALL):
                 raise ConfigError(f"{str(path)!r} is {what}")
-        self._encoding = _detect_encoding(self._head, encoding)
+        self._encoding = encoding or json.detect_encoding(self._head)
 
     def head(self) -> str:
         """Return the beginning of the text."""
         return self._head.decode(self._encoding, errors="replace")
+
+    def is_blank(self) -> bool:
+        """Return whether the file is short, and has nothing but white space."""
+        return len(self._head) < HEAD_SIZE and not self.head().strip()
 
     def detect_format(self) -> str | None:
         """Return the format that the content or else the name indicates; None if neither does."""
@@ -112,6 +102,8 @@ class SourceFile:
             text = io.TextIOWrapper(content, self._encoding, _MARK_INVALID, newline)
             try:
                 yield text
+            except UnicodeError as error:
+                raise self.encoding_error(1) from error
             finally:
                 if not content.closed:
                     text.detach()  # keeps the file open for the next pass
@@ -121,26 +113,5 @@ class SourceFile:
         name = self._encoding.removesuffix("-sig").upper()
         return BadRequestError(
             f"line {line}: the text is not valid {name}. Save the file as UTF-8, or name its encoding with --encoding"
-            " (Excel on Western European Windows writes cp1252)"
+            " (Excel on Western European Windows writes cp1252; UTF-16 without a byte order mark is usually utf-16-le)"
         )
-
-
-def _wide_encodings(head: bytes) -> Iterator[str]:
-    """Yield those that fit the first characters, and then, for other scripts, those that fit most line breaks."""
-    yield from (encoding for pattern, encoding in _ZERO_PATTERNS.items() if re.match(pattern, head))
-    for encoding in _ZERO_PATTERNS.values():
-        if 2 * len(re.findall("[\r\n]", head.decode(encoding, "replace"))) > len(re.findall(b"[\r\n]", head)):
-            yield encoding
-
-
-def _detect_encoding(head: bytes, given: str | None) -> str:
-    for mark, encoding in _BYTE_ORDER_MARKS.items():
-        if head.startswith(mark):
-            return encoding
-    detected = next(_wide_encodings(head), "utf-8")
-    if given is None:
-        return detected
-    name = codecs.lookup(given).name
-    if name in ("utf-16", "utf-32"):  # these codecs insist on a mark
-        return detected if detected.startswith(name) else f"{name}-le"
-    return name

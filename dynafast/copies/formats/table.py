@@ -4,42 +4,51 @@ The key column is the anchor: the header is the first row that names it, and the
 does. That is more reliable than `csv.Sniffer`, which guesses from character frequencies and fails on title rows.
 """
 
-import csv
 import json
 from collections import Counter
-from collections.abc import Generator, Iterator
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing
 from itertools import islice
 from typing import NamedTuple
 
-from dynafast.copies.formats.rows import TextRow, Warnings, excerpt, find_name, fold, name_list, version_of
-from dynafast.copies.formats.source import INVALID, SourceFile
+from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.records import NULL, Dialect, MalformedError, Records, RowTooLargeError
+from dynafast.copies.formats.rows import TextRow, excerpt, find_name, fold, name_list, version_of
+from dynafast.copies.formats.source import SourceFile
 from dynafast.errors import BadRequestError
-from dynafast.limits import VALUE_MAX
 
 DELIMITERS = ",;\t|"
 HEADER_ROWS_MAX = 100  # rows in which the header is looked for
-ROW_MAX = 2 * VALUE_MAX  # characters; allows for doubled quotes
 TOTALS = frozenset({"total", "totals", "total:", "grand total", "sum"})
 
-_BLANK = " \t\r\n\xa0\ufeff\x1a"  # also a byte order mark of a concatenated file, and the end-of-file mark of DOS
+_BLANK = " \t\r\n\xa0"
 _as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would make an encoder for each row
 
 
-class _MalformedError(BadRequestError):
-    """The quotes of a row are wrong, if the file has the delimiter that it was read with."""
+class Layout(NamedTuple):
+    """What the user has said about a delimited file.
+
+    Attributes:
+        delimiters: the candidates, the most likely first.
+        dialect: see `Records`.
+        columns: their names, if the file has no header.
+    """
+
+    delimiters: str = DELIMITERS
+    dialect: Dialect | None = None
+    columns: tuple[str, ...] = ()
 
 
 class _Header(NamedTuple):
     """The row that names the columns.
 
     Attributes:
-        line: where it starts.
+        line: where it starts; 0: the user has named the columns.
         delimiter: what separates the cells.
         spaced: a space follows each delimiter, as in "id, name". In other files, spaces belong to the cells.
         cells: the names as they are written.
         key: the index of the key column.
-        title: the line of the first title above the header, if any.
+        titles: the line and the number of filled cells of each row above the header that is not empty.
     """
 
     line: int
@@ -47,68 +56,91 @@ class _Header(NamedTuple):
     spaced: bool
     cells: list[str]
     key: int
-    title: int | None
+    titles: tuple[tuple[int, int], ...] = ()
+
+    @property
+    def place(self) -> str:
+        """Where the names come from, for a message."""
+        return f"line {self.line}" if self.line else "--columns"
 
 
 class Table:
     """The rows of a delimited file.
 
-    Read it twice: only the first pass finds out whether a column without a name is empty throughout.
+    Read it twice: only the first pass finds out whether a first column without a name is empty throughout.
 
     Args:
         source: the file.
         field: the name of the key column.
-        delimiters: the candidates, the most likely first.
+        layout: what else is known of the file.
         remedy: what to advise if no column has that name.
     """
 
     def __init__(
-        self, source: SourceFile, field: str, delimiters: str = DELIMITERS, remedy: str = "name one of them with --key"
+        self, source: SourceFile, field: str, layout: Layout, remedy: str = "name one of them with --key"
     ) -> None:
-        self._source, self._field, self._delimiters, self._remedy = source, field, delimiters, remedy
-        self._unnamed: int | None = None  # the column that has data but no name, like the index that pandas writes
+        self._source = source
+        self._field = field
+        self._layout = layout
+        self._remedy = remedy
+        # pandas and R write their index in a first column without a name.
+        self._has_index = False
+        self._too_large: RowTooLargeError | None = None
 
-    def rows(self, warnings: Warnings) -> Iterator[TextRow]:
-        """Yield the data rows. Raises BadRequestError at the first one that is wrong."""
-        header = self._find_header()
+    def rows(self, doubts: Doubts) -> Iterator[TextRow]:
+        """Yield the data rows. Raises BadRequestError at the first one that is wrong or doubtful."""
+        header = self._given_header() if self._layout.columns else self._find_header()
         if header is None:
             return
-        if header.title is not None:
-            warnings.add("titles", header.title, f"skipped as a title, up to the header in line {header.line}")
+        _check_titles(header, doubts)
         names = _column_names(header)
-        unnamed = [index for index, name in enumerate(names) if not name.strip(_BLANK) and index != header.key]
-        columns = [(index, name) for index, name in enumerate(names) if index not in unnamed or index == self._unnamed]
+        columns = [
+            (index, name)
+            for index, name in enumerate(names)
+            if name or index == header.key or (index == 0 and self._has_index)
+        ]
+        unnamed = sorted(set(range(len(names))) - {index for index, _ in columns})
         row = None
-        for line, cells in self._data(header, columns[-1][0] + 1, warnings):
+        for line, cells in self._data(header, columns[-1][0] + 1, doubts):
             if row is None and self._field in cells and self._field not in names:
-                doubt = f"this row names the key column too. If it is the header, remove line {header.line}"
-                warnings.add("second headers", line, doubt)
-            for index in unnamed:
-                if index != self._unnamed and index < len(cells) and cells[index].strip(_BLANK):
-                    self._keep_unnamed(index, line, header, warnings)
-            item = {name: cells[index] if index < len(cells) else None for index, name in columns}
-            row = TextRow(line, _key(cells, line, header, warnings), [version_of(_as_json(item).encode())])
+                cause = f"line {line}: this row names the key column too. If it is the header, remove {header.place}"
+                doubts.check(Doubt.HEADERS, cause, "store it as data")
+            if unnamed:
+                self._check_unnamed(unnamed, cells, line, header)
+            item = {
+                name: None if index >= len(cells) or cells[index] == NULL else cells[index] for index, name in columns
+            }
+            row = TextRow(line, _key(cells, line, header, doubts), [version_of(_as_json(item).encode())])
             yield row
         if row is not None and fold(key := row.key.decode()) in TOTALS:
-            warnings.add("totals", row.line, f"this looks like a row of totals, and is stored under {excerpt(key)}")
+            cause = f"line {row.line}: this looks like a row of totals: remove it"
+            doubts.check(Doubt.TOTALS, cause, f"store it under {excerpt(key)}")
 
-    def _keep_unnamed(self, index: int, line: int, header: _Header, warnings: Warnings) -> None:
-        problem = f"column {index + 1} has data, but no name in line {header.line}"
-        if self._unnamed is not None:
-            raise BadRequestError(f"line {line}: {problem}, like column {self._unnamed + 1}: name them")
-        self._unnamed = index
-        warnings.add("unnamed columns", line, f"{problem}; it is stored under an empty name")
+    def _check_unnamed(self, unnamed: list[int], cells: list[str], line: int, header: _Header) -> None:
+        """Refuse data in a column that has no name, unless it is the first one."""
+        for index in unnamed:
+            if index >= len(cells):
+                break
+            if not cells[index].strip(_BLANK):
+                continue
+            if index > 0:
+                raise BadRequestError(
+                    f"line {line}: column {index + 1} has data, but no name in {header.place}."
+                    f" Name it, or put quotes around cells that contain {header.delimiter!r}"
+                )
+            self._has_index = True
 
-    def _data(self, header: _Header, needed: int, warnings: Warnings) -> Iterator[tuple[int, list[str]]]:
+    def _data(self, header: _Header, needed: int, doubts: Doubts) -> Iterator[tuple[int, list[str]]]:
         """Yield the rows below the header that hold data. One with fewer than *needed* cells is short."""
         width, folded = len(header.cells), [fold(cell) for cell in header.cells]
         surplus: tuple[int, int] | None = None  # the line and width of the first row with extra cells
         all_padded = True  # every row ends with empty extra cells: trailing delimiters, and no cell has shifted
-        for line, cells in self._records(header.delimiter, start=header.line, spaced=header.spaced):
+        for line, cells in self._records(header.delimiter).read(start=header.line or 1, spaced=header.spaced):
             if line == header.line or not "".join(cells).strip(_BLANK):
                 continue
-            if _repeats_header(cells, header, folded):
-                warnings.add("repeated headers", line, "skipped, because it repeats the header")
+            if width == 1 and cells == header.cells:
+                doubts.check(Doubt.HEADERS, f"line {line}: this row repeats the header: remove it", "store it as data")
+            elif width > 1 and _repeats_header(cells, folded):
                 continue
             if len(cells) > width:
                 surplus = surplus or (line, len(cells))
@@ -121,34 +153,54 @@ class Table:
             if len(cells) < needed:
                 if cells == ["```"]:
                     raise BadRequestError(f"line {line}: this is a Markdown code fence: remove the fences")
-                warnings.add("short rows", line, f"short row, {len(cells)} of {needed} cells; the others are null")
-            if header.delimiter == "\t" and any("\t" in cell.partition("\n")[2] for cell in cells):
-                warnings.add("merged rows", line, "a cell starts with a quote, so the next lines are part of it")
+                cause = (
+                    f"line {line}: the row that begins with {excerpt(cells[0])} has only {len(cells)} of {needed}"
+                    " cells. The file may be truncated"
+                )
+                doubts.check(Doubt.SHORT_ROWS, cause, "store null for missing cells")
             yield line, cells
+
+    def _given_header(self) -> _Header:
+        """Return the user's columns, with the first delimiter that gives the first row as many cells."""
+        names = list(self._layout.columns)
+        if (key := find_name(names, self._field)) is None:
+            raise BadRequestError(
+                f"there is no field {self._field!r}. The columns are {name_list(names)}: {self._remedy}"
+            )
+        for delimiter in self._layout.delimiters:
+            first = next((cells for _, cells in self._first_records(delimiter) if _filled(cells)), names)
+            if len(first) == len(names):
+                return _Header(0, delimiter, False, names, key)
+        return _Header(0, self._layout.delimiters[0], False, names, key)
 
     def _find_header(self) -> _Header | None:
         """Return the header; None if the file is blank."""
-        found = [header for delimiter in self._delimiters for header in self._candidates(delimiter)]
+        delimiters = self._layout.delimiters
+        found = [header for delimiter in delimiters for header in self._candidates(delimiter)]
         if found:  # a lone cell may be a title that happens to be the name of the key
             best = min(found, key=lambda header: (_filled(header.cells) == 1, header.line))
             return self._without_spaces(best) if best.spaced else best
-        filled = (row for delimiter in self._delimiters for row in self._first_records(delimiter) if _filled(row[1]))
+        if self._too_large is not None:
+            raise self._too_large
+        filled = (row for delimiter in delimiters for row in self._first_records(delimiter) if _filled(row[1]))
         widest = max(filled, key=lambda row: (_filled(row[1]), -row[0]), default=None)
         if widest is None:
-            for line, cells in self._records(self._delimiters[0]):
+            for line, cells in self._records(delimiters[0]).read():
                 if _filled(cells):
                     raise BadRequestError(f"line {line}: the header is too far down: remove the empty rows above it")
             return None
         line, cells = widest
+        if any("\0" in cell for cell in cells):
+            raise self._source.encoding_error(line)
         other = "make the header the first row" if len(cells) > 1 else "name the separator with --delimiter"
         raise BadRequestError(
             f"line {line}: there is no field {self._field!r}. The columns are {name_list(cells)}:"
-            f" {self._remedy}, or {other}"
+            f" {self._remedy}, or {other}. If the file has no header, name its columns with --columns"
         )
 
     def _candidates(self, delimiter: str) -> Iterator[_Header]:
         """Yield the rows that name the key column and have nothing but titles above them."""
-        title = None
+        titles: list[tuple[int, int]] = []
         above: list[int] = []  # the widths of the rows since the last empty one
         for line, cells in self._first_records(delimiter):
             filled = _filled(cells)
@@ -161,96 +213,82 @@ class Table:
             # Below rows of its own width, the name is data in another table. One such row may still be a title.
             wide = sum(width >= filled for width in above)
             if key is not None and (not wide or (wide == 1 and not any(cell.strip().isdigit() for cell in cells))):
-                yield _Header(line, delimiter, spaced, cells, key, title)
+                yield _Header(line, delimiter, spaced, cells, key, tuple(titles))
                 if filled > 1:
                     return
-            title = title or line
             above.append(0 if cells[0].startswith(("#", "```", "sep=")) else filled)
+            titles.append((line, above[-1]))
 
     def _without_spaces(self, header: _Header) -> _Header:
         """Read a header like 'id, "last, first"' again: a quote counts only once the space before it is skipped."""
-        with closing(self._records(header.delimiter, start=header.line, spaced=True)) as records:
+        with closing(self._records(header.delimiter).read(start=header.line, spaced=True)) as records:
             _, cells = next(records)
         key = find_name(cells, self._field)
         return header._replace(spaced=False) if key is None else header._replace(cells=cells, key=key)
 
     def _first_records(self, delimiter: str) -> Iterator[tuple[int, list[str]]]:
         """Yield the rows among which the header may be, as far as *delimiter* makes sense of them."""
-        with closing(self._records(delimiter, strict=False)) as records, suppress(_MalformedError):
-            yield from islice(records, HEADER_ROWS_MAX)
-
-    def _records(
-        self, delimiter: str, *, start: int = 1, spaced: bool = False, strict: bool = True
-    ) -> Generator[tuple[int, list[str]], None, None]:
-        """Yield each row from the line *start* on, with the line in which it begins.
-
-        Without *strict*, a quote that is never closed swallows all rows behind it.
-        """
-        csv.field_size_limit(ROW_MAX)
-        number, begin, size = 0, start, 0
-
-        def lines() -> Iterator[str]:
-            nonlocal number, size
-            while line := text.readline(ROW_MAX + 1):
-                number += 1
-                if INVALID in line:
-                    raise self._source.encoding_error(number)
-                if number >= start:
-                    size += len(line)
-                    if size > ROW_MAX:
-                        raise csv.Error(f"it has more than {ROW_MAX:,} characters")
-                    yield line.removeprefix("\ufeff") if number == begin else line
-
-        with self._source.text(newline="") as text:
+        with closing(self._records(delimiter).read(strict=False)) as records:
             try:
-                for cells in csv.reader(lines(), delimiter=delimiter, skipinitialspace=spaced, strict=strict):
-                    yield begin, cells
-                    begin, size = number + 1, 0
-            except csv.Error as error:
-                problem = str(error).replace("\t", r"\t")
-                raise _MalformedError(
-                    f"in the row that begins in line {begin}: {problem}. A cell that starts with a quote must end with"
-                    ' one, and quotes inside it must be doubled ("")'
-                ) from None
+                yield from islice(records, HEADER_ROWS_MAX)
+            except RowTooLargeError as error:
+                # The traceback would keep the row in memory.
+                self._too_large = self._too_large or RowTooLargeError(str(error))
+            except MalformedError:
+                return
+
+    def _records(self, delimiter: str) -> Records:
+        return Records(self._source, delimiter, self._layout.dialect)
 
 
 def _filled(cells: list[str]) -> int:
     return sum(bool(cell.strip(_BLANK)) for cell in cells)
 
 
+def _check_titles(header: _Header, doubts: Doubts) -> None:
+    """Mention the rows above the header. If several are as wide as the header, they may be another table."""
+    if not header.titles:
+        return
+    first = header.titles[0][0]
+    header_width = _filled(header.cells)
+    if sum(width >= header_width for _, width in header.titles) > 1:
+        cause = f"line {first}: the rows above the header in line {header.line} may be data: remove them"
+        doubts.check(Doubt.HEADERS, cause, "skip them")
+    doubts.mention(f"line {first}: skipped as a title, up to the header in line {header.line}")
+
+
 def _column_names(header: _Header) -> list[str]:
     """Return the names without the spaces around them, unless only those tell two columns apart."""
-    stripped = [cell.strip(_BLANK) for cell in header.cells]
+    stripped = ["" if cell == NULL else cell.strip(_BLANK) for cell in header.cells]
     counts = Counter(stripped)
     names = [name if counts[name] == 1 or not name else cell for name, cell in zip(stripped, header.cells, strict=True)]
     for name, count in Counter(names).items():
         if name and count > 1:
             raise BadRequestError(
-                f"line {header.line}: there are several fields {excerpt(name)}: give them different names"
+                f"{header.place}: there are several fields {excerpt(name)}: give them different names"
             )
     return names
 
 
-def _repeats_header(cells: list[str], header: _Header, folded: list[str]) -> bool:
-    if len(folded) == 1:  # a single cell in another case is more likely a key
-        return cells == header.cells
+def _repeats_header(cells: list[str], folded: list[str]) -> bool:
     return len(cells) == len(folded) and fold(cells[0]) == folded[0] and list(map(fold, cells)) == folded
 
 
 def _surplus_error(line: int, count: int, header: _Header) -> BadRequestError:
     return BadRequestError(
         f"line {line}: the row has {count} cells, but the header has {len(header.cells)}."
-        f" Put quotes around cells that contain {header.delimiter!r}, or name the extra columns in line {header.line}"
+        f" Put quotes around cells that contain {header.delimiter!r}, or name the extra columns in {header.place}"
     )
 
 
-def _key(cells: list[str], line: int, header: _Header, warnings: Warnings) -> bytes:
+def _key(cells: list[str], line: int, header: _Header, doubts: Doubts) -> bytes:
     key = cells[header.key] if header.key < len(cells) else ""
     bare = key.strip(_BLANK)
-    if not bare:
+    if not bare or key == NULL:
         raise BadRequestError(
             f"line {line}: the key column {excerpt(header.cells[header.key])} is empty: fill it in or remove the row"
         )
     if bare != key:
-        warnings.add("keys with spaces", line, f"the spaces around {excerpt(key)} are part of the key")
+        cause = f"line {line}: the key {excerpt(key)} has spaces around it: remove them"
+        doubts.check(Doubt.SPACES, cause, "keep them in the key")
     return key.encode()

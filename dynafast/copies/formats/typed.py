@@ -12,13 +12,14 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
+from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.extent import OBJECT_LIMIT, check_extent
 from dynafast.copies.formats.objects import Window
-from dynafast.copies.formats.rows import Warnings, fold, name_list
+from dynafast.copies.formats.rows import NAMES_MAX, fold, name_list
 from dynafast.copies.formats.source import INVALID, SourceFile
-from dynafast.copies.formats.table import DELIMITERS, Table
+from dynafast.copies.formats.table import DELIMITERS, Layout, Table
 from dynafast.errors import BadRequestError
 
-OBJECT_MAX = 16 * 1024 * 1024  # characters: the largest item, with its types, escapes and indentation
 AHEAD_SIZE = 1024  # within which the items of a response begin
 
 _TYPES = "S|N|B|SS|NS|BS|M|L|BOOL|NULL"
@@ -61,12 +62,14 @@ class TypedReader:
 
     Args:
         table: the table whose items to take from files that name tables.
-        warnings: where doubts go.
+        doubts: decides about what is doubtful.
     """
 
-    def __init__(self, table: str, warnings: Warnings) -> None:
-        self._table, self._warnings = table, warnings
-        self._requested: dict[str, int] = {}  # the tables of batch-write requests, each with its first line
+    def __init__(self, table: str, doubts: Doubts) -> None:
+        self._table = table
+        self._doubts = doubts
+        self._is_requested = False  # whether batch-write requests name the table
+        self._others: list[str] = []  # the first other tables that they name
         self._unfinished: int | None = None  # the line in which the latest page of a scan ends, if more should follow
 
     def items(self, source: SourceFile) -> Items:
@@ -75,52 +78,49 @@ class TypedReader:
             raise BadRequestError("this is Amazon Ion: export the table again as DynamoDB JSON")
         is_hive = re.match(r'[^\n{]*\x03\{"', source.head())
         for line, fields in _hive_lines(source) if is_hive else self._json_items(source):
-            try:
-                yield line, _retyped(fields) if _is_from_pipeline(fields) else fields
-            except RecursionError:
-                raise BadRequestError(f"line {line}: it is nested too deeply: correct or remove this item") from None
+            yield line, _retyped(fields) if _is_from_pipeline(fields) else fields
 
-    def csv_items(self, source: SourceFile, key: str, types: Mapping[str, str], delimiters: str | None) -> Items:
+    def csv_items(self, source: SourceFile, key: str, types: Mapping[str, str], asked: Layout | None) -> Items:
         """Yield the rows of a CSV file, without their empty cells.
 
         Args:
             source: the file.
             key: the name of the partition key.
             types: those of the keys of the table and its indexes.
-            delimiters: the candidates. None: the user has not asked for CSV, so its header must name the types.
+            asked: None: the user has not asked for CSV, so its header must name the types.
         """
-        column = _key_column(source.head(), key, delimiters or DELIMITERS) or key
+        layout = asked or Layout()
+        header = "\n".join(layout.columns) or source.head()
+        column = _key_column(header, key, layout.delimiters) or key
         has_types = fold(column) != fold(key)
-        table = Table(
-            source, column, delimiters or DELIMITERS, "give one of them the name of the table's partition key"
-        )
-        for number, row in enumerate(table.rows(self._warnings)):
-            if number == 0 and not has_types:
-                if delimiters is None:
-                    raise BadRequestError(
-                        "this is CSV, as DynamoDB's console saves it, and does not tell numbers, sets and maps from"
-                        " strings. For an exact copy, import the output of aws dynamodb scan. Or add --format csv,"
-                        " which stores every attribute but the keys of the table and its indexes as a string"
-                    )
-                text = "CSV has no types, so all attributes but the keys become strings"
-                self._warnings.add("untyped files", 1, text)
+        table = Table(source, column, layout, "give one of them the name of the table's partition key")
+        for row in table.rows(self._doubts):
+            if asked is None and not has_types:
+                raise BadRequestError(
+                    "this is CSV, as DynamoDB's console saves it, and does not tell numbers, sets and maps from"
+                    " strings. For an exact copy, import the output of aws dynamodb scan. Or add --format csv,"
+                    " which stores every attribute but the keys of the table and its indexes as a string"
+                )
             cells = ((name, cell) for name, cell in json.loads(row.versions[0].value).items() if cell)
-            yield row.line, dict(_attribute(name, cell, None if has_types else types) for name, cell in cells)
+            yield row.line, dict(_attribute(name, cell, None if has_types else types, row.line) for name, cell in cells)
 
     def finish(self) -> None:
         """Judge what the files have together."""
         if self._unfinished is not None:
-            text = "the scan is incomplete: it ends with a NextToken or LastEvaluatedKey, so the table had more items"
-            self._warnings.add("incomplete scans", self._unfinished, text)
-        if self._requested and self._table not in self._requested:
-            raise BadRequestError(f"the batch-write requests are only for {name_list([*self._requested])}. {_PICK}")
-        for name in self._requested.keys() - {self._table}:
-            text = f"the batch-write requests for the table {name_list([name])} are left out"
-            self._warnings.add("other tables", self._requested[name], text)
+            cause = (
+                f"line {self._unfinished}: the scan is incomplete. It ends with a NextToken or LastEvaluatedKey, so the"
+                " table had more items: append the other pages"
+            )
+            self._doubts.check(Doubt.INCOMPLETE, cause, "import the items that it has")
+        if self._others and not self._is_requested:
+            raise BadRequestError(f"the batch-write requests are only for {name_list(self._others)}. {_PICK}")
+        if self._others:
+            cause = f"some batch-write requests are for other tables: {name_list(self._others)}"
+            self._doubts.check(Doubt.UNUSED, cause, "leave those out")
 
     def _json_items(self, source: SourceFile) -> Items:
         with source.text(newline=None) as text:
-            window = Window(source, text, OBJECT_MAX)
+            window = Window(source, text, OBJECT_LIMIT)
             while window.peek():
                 yield from self._array(source, window) if window.skip("[") else self._object(source, window)
 
@@ -155,7 +155,9 @@ class TypedReader:
             for part in (table, *_objects(table.get("TableFacets"))):
                 yield from ((line, item) for item in _objects(part.get("TableData")))
         elif requests := _batch_requests(fields, self._table):
-            self._requested = dict.fromkeys(requests, line) | self._requested
+            self._is_requested |= self._table in requests
+            self._others = [name for name in dict.fromkeys([*self._others, *requests]) if name != self._table]
+            del self._others[NAMES_MAX + 1 :]
             yield from ((line, _put_item(line, request)) for request in requests.get(self._table, ()))
         else:
             yield line, _unwrapped(line, fields)
@@ -175,6 +177,12 @@ def _take(source: SourceFile, window: Window) -> tuple[int, dict[str, Any]]:
         )
     line, fields, _ = window.take_object()
     return line, fields
+
+
+def _decoded(text: str, line: int) -> Any:
+    """Return the JSON value of an attribute, with its numbers as text. Raises ValueError if it is malformed."""
+    check_extent(text, OBJECT_LIMIT, line)
+    return json.loads(text, parse_int=str, parse_float=str)
 
 
 def _unwrapped(line: int, fields: dict[str, Any]) -> Any:
@@ -277,13 +285,15 @@ def _retyped_value(value: Any) -> Any:
 def _hive_lines(source: SourceFile) -> Items:
     """Read the older form, in which ETX follows each name, and STX separates the attributes."""
     with source.text(newline=None) as text:
-        for line, content in enumerate(iter(lambda: text.readline(OBJECT_MAX), ""), 1):
+        for line, content in enumerate(iter(lambda: text.readline(OBJECT_LIMIT.size + 1), ""), 1):
             if INVALID in content:
                 raise source.encoding_error(line)
+            if OBJECT_LIMIT.estimate(content) + OBJECT_LIMIT.overhead * content.count("\x02") > OBJECT_LIMIT.size:
+                raise BadRequestError(f"line {line}: the item is too large. The limit is {OBJECT_LIMIT}: split it")
             try:
-                pairs = [attribute.split("\x03") for attribute in content.split("\x02") if content.strip()]
-                fields = {name: json.loads(value) for name, value in pairs}
-            except (ValueError, RecursionError):
+                pairs = [attribute.split("\x03", 1) for attribute in content.split("\x02") if content.strip()]
+                fields = {name: _decoded(value, line) for name, value in pairs}
+            except ValueError:
                 raise BadRequestError(f"line {line}: this is no item of a Data Pipeline export: remove it") from None
             if fields:
                 yield line, fields
@@ -294,20 +304,20 @@ def _hive_lines(source: SourceFile) -> Items:
 
 def _key_column(text: str, key: str, delimiters: str = DELIMITERS) -> str | None:
     """Return the cell of *text* that names *key*. One with a type is preferred, and then one in the same case."""
-    name, edge = re.escape(key), f"[{re.escape(delimiters)}\r\n\ufeff]"
+    name, edge = re.escape(key), f"[{re.escape(delimiters)}\r\n]"
     for cell in (rf"{name} \(\w\)", rf"(?i:{name}) \(\w\)", name, f"(?i:{name})"):
         if found := re.search(rf'(?:^|{edge}) *"?({cell})"? *(?:{edge}|$)', text):
             return found[1]
     return None
 
 
-def _attribute(column: str, cell: str, types: Mapping[str, str] | None) -> tuple[str, Any]:
+def _attribute(column: str, cell: str, types: Mapping[str, str] | None, line: int) -> tuple[str, Any]:
     """Return the name and value of a cell. Without *types*, the column has one in its name, as in "height (N)"."""
     if types is not None or (typed := _TYPED_COLUMN.fullmatch(column)) is None:
         return column, {(types or {}).get(column, "S"): cell}
     name, kind = typed[1], typed[2].upper()
-    with suppress(ValueError, RecursionError):  # the check of the item then refuses the text
+    with suppress(ValueError):  # the check of the item then refuses the text
         if kind not in ("S", "N", "B"):
             text = f"[{cell.strip()[1:-1]}]" if kind in ("SS", "NS", "BS") else cell
-            return name, {kind: json.loads(text, parse_int=str, parse_float=str)}
+            return name, {kind: _decoded(text, line)}
     return name, {kind: cell}

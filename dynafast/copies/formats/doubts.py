@@ -1,0 +1,51 @@
+"""The doubts that an import can have. Each fails the import, unless the user has accepted its kind."""
+
+from collections.abc import Callable, Iterable
+from enum import StrEnum
+
+from dynafast.errors import BadRequestError
+
+
+class Doubt(StrEnum):
+    """The values of ``--accept``. docs/reference/copies.md says what each one lets an import do."""
+
+    DUPLICATES = "duplicates"
+    SHORT_ROWS = "short-rows"
+    SPACES = "spaces"
+    TOTALS = "totals"
+    HEADERS = "headers"
+    UNUSED = "unused"
+    INCOMPLETE = "incomplete"
+    EMPTY = "empty"
+    DIFFERENCES = "differences"
+
+
+class Doubts:
+    """Decides about the doubts of one import.
+
+    Args:
+        accepted: the kinds that the user has accepted.
+        warn: is given what the user should know, although it is no reason to fail.
+    """
+
+    def __init__(self, accepted: Iterable[Doubt], warn: Callable[[str], object]) -> None:
+        self.accepted = frozenset(accepted)
+        self._warn = warn
+        self._mentioned: set[str] = set()
+
+    def failure(self, kind: Doubt, cause: str, outcome: str) -> BadRequestError | None:
+        """Return the error for a doubt; None if it is accepted. *outcome* completes "To ..., add --accept KIND"."""
+        if kind in self.accepted:
+            return None
+        return BadRequestError(f"{cause}. To {outcome}, add --accept {kind}")
+
+    def check(self, kind: Doubt, cause: str, outcome: str) -> None:
+        """Raise the `failure`, if there is one."""
+        if (error := self.failure(kind, cause, outcome)) is not None:
+            raise error
+
+    def mention(self, text: str) -> None:
+        """Warn once, although a file is read several times."""
+        if text not in self._mentioned:
+            self._mentioned.add(text)
+            self._warn(text)
