@@ -12,7 +12,9 @@ from dynafast.core.redis.replies import Reply
 from dynafast.scripts import RESULT_MAX
 
 DEPTH_MAX = 32  # of tables in tables
-ITEM_COST, TABLE_COST = 32, 128  # bytes that a value counts at least
+# A value counts at least these bytes. That keeps a result below the million items that the node's decoder takes.
+ITEM_COST = 64
+TABLE_COST = 128
 ERROR_MAX = 64 * 1024  # bytes of an error that reach the client
 
 

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from dynafast.core.redis.steps import Run
+from dynafast.scripts import lua
 from dynafast.scripts.lua import run_script
 
 NOW = 1_700_000_000_000
@@ -79,3 +80,75 @@ def test_a_script_reaches_nothing_but_its_key(source: str) -> None:
     assert (value, end) == (b"5", 0)
     assert isinstance(reply, str)
     assert reply.startswith("-")
+
+
+# This describes all that a script can reach, and uses the parts that are not plain tables.
+LOOK = """
+local seen, lines = {}, {}
+local function walk(path, item)
+    local meta = getmetatable(item)
+    lines[#lines + 1] = path .. "=" .. (type(item) == "table" and "table" or tostring(item))
+    if type(item) == "table" and not seen[item] then
+        seen[item] = true
+        for name, inner in pairs(item) do walk(path .. "." .. tostring(name), inner) end
+    end
+    if type(meta) == "table" and not seen[meta] then walk(path .. "^", meta) end
+end
+walk("", _G)
+table.sort(lines)
+return {lines, ("a"):upper(), math.random(1e9), redis.call("get", KEYS[1]), cjson.encode({cjson.null}),
+        redis.error_reply("-x").err, select(2, pcall(function() return missing end))}
+"""
+# This overwrites every field of every table that it can reach.
+WRECK = """
+local getmetatable, setmetatable, next, rawset, type, pcall = getmetatable, setmetatable, next, rawset, type, pcall
+local seen = {}
+local function find(item)
+    if item == nil or seen[item] then return end
+    seen[item] = true
+    find(getmetatable(item))
+    if type(item) == "table" then for _, inner in next, item do find(inner) end end
+end
+find(_G)
+find(redis.call("set", KEYS[1], "5"))
+find(select(2, pcall(function() return cjson.null.x end)))
+math.randomseed(7)
+for item in next, seen do
+    if type(item) == "table" then
+        for name in next, item do rawset(item, name, "wrecked") end
+        rawset(item, "added", 1)
+        pcall(setmetatable, item, {__metatable = 1})
+    end
+end
+"""
+
+
+@pytest.mark.parametrize(("ending", "reply"), [("return 1", 1), ("local _ = nil + 1", "-ERR user_script")])
+def test_no_script_changes_what_another_sees(ending: str, reply: Any) -> None:
+    before = run(LOOK, value=b"5")[2]
+    assert len(before[0]) > 90
+    assert before[1] == b"A"
+    for _ in range(2):
+        assert str(run(WRECK + ending)[2]).startswith(str(reply))
+        assert run(LOOK, value=b"5")[2] == before
+
+
+def test_a_call_sees_nothing_of_an_earlier_call_of_its_script() -> None:
+    source = "local old = string.kept or rawget(_G, 'kept') string.kept = ARGV[1] rawset(_G, 'kept', 1) return old"
+    assert [run(source, b"secret")[2] for _ in range(2)] == [None, None]
+
+
+def test_each_call_has_random_numbers_of_its_own() -> None:
+    source = b"return math.random(1e9)"
+    assert len({run_script(Run(source, [], [], seed=2**63 + seed), NOW)[1] for seed in range(1, 20)}) == 19
+
+
+def test_compiled_scripts_are_kept_until_they_take_too_much_memory() -> None:
+    lua._sandbox.cache_clear()
+    sandbox = lua._sandbox()
+    for number in range(200):
+        assert run(f"return {number}")[2] == number
+    assert lua._sandbox() is sandbox
+    for number in range(200):
+        assert run(f"return {number} --" + "x" * 60_000)[2] == number
+    assert lua._sandbox() is not sandbox

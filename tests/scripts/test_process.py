@@ -28,6 +28,7 @@ REFUSED = {
     S + "redis.call('set', 'k', s) for i = 1, 600 do t[i] = 'k' end return #redis.call('mget', unpack(t))": MEMORY,
     S + "redis.call('set', 'k', s) for i = 1, 600 do t[i] = redis.call('getrange', 'k', i, -1) end": MEMORY,
     S + "error(table.concat(t, '', 1, 12))": "xxx",
+    "local t = {} for i = 1, 1010000 do t[i] = false end return t": f"{RESULT}|{TIME}",
     DOUBLED + "return t": f"{RESULT}|{TIME}",
     "return #cjson.decode('[' .. string.rep(string.rep('[],', 2^10), 2^12) .. '1]')": MEMORY,
 }
@@ -81,6 +82,20 @@ def test_the_largest_legal_scripts_work_one_after_the_other() -> None:
     assert found[1] == [[swap.arguments[0], False, 0], [value, swap.arguments[0]]]
     assert found[2:] == [[None, text], *[[None, 1]] * 6]
     assert peak < BOUND_MIB
+
+
+@pytest.mark.slow
+def test_a_script_that_ends_the_process_fails_alone() -> None:
+    sources = b"return 1", b"while true do end", b"return 3"
+    found, _ = respond(*(Run(source, [], []) for source in sources))
+    assert found[::2] == [[None, 1], [None, 3]]
+    assert TIME in found[1][1]
+
+
+def test_batches_keep_their_order_whatever_their_sizes() -> None:
+    arguments = [b"%d" % number * size for number in range(40) for size in (1, 10, 30_000)]
+    found, _ = respond(*(Run(b"return ARGV[1]", [], [argument]) for argument in arguments))
+    assert found == [[None, argument] for argument in arguments]
 
 
 def test_nothing_is_imported_from_the_current_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
