@@ -204,6 +204,11 @@ OPTIONS = {
         "Address for Redis clients, with last-write-wins in database 0; port 0: any free port.",
         "none",
     ),
+    "redis_key_by_key": Option(
+        _yes_or_no,
+        "yes|no",
+        "Accept MULTI, MSET and set operations across keys, and run them key by key, which is not atomic.",
+    ),
     "health": Option(
         _address, "HOST:PORT", "Address for HTTP probes, /live and /ready, which need no TLS or token.", "none"
     ),
@@ -377,6 +382,7 @@ class NodeConfig:
     listen: Address = DEFAULT_ADDRESS  # port 0: any free port
     resp: Address | None = None  # for Redis clients, with a last-write-wins database 0; port 0: any free port
     redis: Address | None = None  # for Redis clients, with atomic databases only
+    redis_key_by_key: bool = False  # whether both ports run what Redis would run atomically across keys
     health: Address | None = None  # for liveness and readiness probes
     workers: int | Literal["auto"] | None = None  # processes, each a node; auto: one per processor; None: one node
     join: tuple[Address, ...] = ()  # members of the cluster to enter, or to find again

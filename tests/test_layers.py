@@ -67,6 +67,7 @@ NATIVE_ROOMS = {
         "atomic",
         "encoded",
         "values",
+        "glob",
         "cache",
         "merkle",
         "placement",

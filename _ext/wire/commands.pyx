@@ -14,6 +14,8 @@ from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memchr
 
+from dynafast._ext.data.values cimport WORDS_LIMIT
+
 cdef enum:
     ARGUMENTS_MAX = 1024 * 1024     # as redis
     BULK_MAX = 512 * 1024 * 1024    # as redis
@@ -157,6 +159,13 @@ cdef class CommandReader:
             if count <= 0:
                 cursor[0] = at
                 return WHOLE
+            if count > WORDS_LIMIT:
+                self.problem = f"a command may have {<int>WORDS_LIMIT} words at most"
+                self.skipping = True
+                self.skip_bytes = 0
+                self.skip_count = count
+                cursor[0] = at
+                return self._skip(cursor, end)
             self.total = count
             self.got = 0
             self.offset = at - start

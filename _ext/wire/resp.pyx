@@ -21,12 +21,15 @@ cimport cython
 
 from dynafast._ext.codec cimport Buffer, Cursor, put_raw
 from dynafast._ext.data.record cimport Version
-from dynafast._ext.data.values cimport WORDS_LIMIT
 from dynafast._ext.wire.commands cimport MORE, REFUSED, WHOLE, WRONG, Argument, CommandReader
 from dynafast._ext.wire.connection cimport CLIENT, LARGE, MAY_WRITE, READ_BELOW, Connection, Handler, Outcome
 
 cdef enum:
     EARLY_MAX = 16 * 1024           # bytes of a command of somebody who has not said yet who they are
+    WORD_OVERHEAD = 64              # memory of a word of a command, besides its bytes
+    BACKLOG_MAX = 64 * 1024 * 1024  # bytes of a connection's replies that are being gathered, or are unread
+    NODE_BACKLOG_MAX = 4 * BACKLOG_MAX
+    LENIENCY = 2                    # these limits are so many times higher for what a client cannot ask for again
 
 cdef enum Progress:                 # of the present command
     MUST_WAIT                       # for earlier ones; nothing was done
@@ -35,7 +38,10 @@ cdef enum Progress:                 # of the present command
 
 cdef Py_ssize_t _COMMAND_MAX = FRAME_MAX
 
-__all__ = ["ALTERNATIVE", "BEATEN", "TRIES_MAX", "WINDOW_MAX", "RespConnection", "Typed", "run_directly"]
+__all__ = [
+    "ALTERNATIVE", "BEATEN", "REPLIES_MAX", "TRIES_MAX", "WINDOW_MAX", "WORD_COST", "RespConnection", "Typed",
+    "reply_size", "run_directly",
+]
 
 include "resp_encoder.pxi"          # replies as bytes
 include "resp_order.pxi"            # the order of replies, and of commands on one key
@@ -44,6 +50,8 @@ include "resp_direct.pxi"           # commands that are just such operations
 include "resp_steps.pxi"            # commands that are generators
 
 WINDOW_MAX = WINDOW
+WORD_COST = WORD_OVERHEAD
+REPLIES_MAX = BACKLOG_MAX
 
 
 cdef inline bint _named(const Argument *argument, const char *name, Py_ssize_t size) noexcept:
@@ -78,9 +86,12 @@ cdef class RespConnection(Connection):
     cdef public bint in_multi       # a transaction is open
     cdef public bint multi_failed   # one of its commands was rejected, so EXEC must do nothing
     cdef public bint atomic         # whether the selected database has atomic keys
+    cdef public bint key_by_key     # whether commands across keys may run, although they are not atomic
     cdef public bytes key_prefix    # what its keys begin with at the nodes
     cdef public object session      # the node keeps the other state of the connection here
     cdef public int subscriptions   # channels and patterns; with any of them, protocol 2 allows few commands
+    cdef public int pins            # writes in flight whose outcome the commands of other connections wait for
+    cdef readonly bint abandoned    # see `drop`
     cdef bint draining              # see `drain`
     cdef bint discarding            # see `discard_input`
     cdef readonly uint64_t number
@@ -90,6 +101,7 @@ cdef class RespConnection(Connection):
     cdef Buffer rest                # input that is not handled yet
     cdef MultiKeyCommand batch      # the last command, while some of its requests are not sent yet
     cdef Procedure delayed          # the next command, which must wait for earlier ones
+    cdef Py_ssize_t words_size      # memory of the words of the procedures in flight
     cdef bint barred                # a command is in flight for which all later ones wait
     cdef uint64_t fence             # new commands wait until all before this one have their replies
     # See ``resp_order.pxi``.
@@ -180,7 +192,10 @@ cdef class RespConnection(Connection):
         return self.stuck > 0 and self.level > 0
 
     def drop(self):
-        """See `Connection`."""
+        """See `Connection`. While it has `pins`, it is only `abandoned`, and the node must call this again later."""
+        if self.pins:
+            self.abandoned = self.closing = True
+            return
         Connection.drop(self)
         self.full = False
         self.rest = Buffer()
@@ -205,7 +220,9 @@ cdef class RespConnection(Connection):
         return self.handler.budget.admits(self, DEFAULT_TIMEOUT_MS)
 
     cdef inline bint _may_begin(self) except -1:
-        return self.tail - self.head < WINDOW and self.ready_bytes < READ_BELOW and self._may_send()
+        if self.tail - self.head >= WINDOW or self.ready_bytes >= READ_BELOW or self.words_size >= _COMMAND_MAX:
+            return False
+        return self._may_send()
 
     cdef Py_ssize_t _run(self, const uint8_t *data, Py_ssize_t size) except -1:
         """Handle the commands in *data*; return the number of bytes that are not needed any more."""
@@ -256,8 +273,6 @@ cdef class RespConnection(Connection):
             self.ending = True
             self.close()
             return HANDLED
-        if self.reader.count > WORDS_LIMIT:
-            return self._reject(b"-ERR a command may have %d words at most\r\n" % WORDS_LIMIT)
         if self.barred or self.head < self.fence:
             return MUST_WAIT
         if self.level < MAY_WRITE or self.prefix is not None:
@@ -326,7 +341,9 @@ cdef class RespConnection(Connection):
         """
         if self.closing or self.lost:
             return
-        if self.out.size + self.stuck >= READ_BELOW:
+        cdef Py_ssize_t unread = self.out.size + self.stuck
+        cdef bint is_crowded = self.handler.held >= LENIENCY * NODE_BACKLOG_MAX
+        if unread >= READ_BELOW or (is_crowded and unread + reply_size(item) >= LARGE):
             self.node.overran(self)
             return self.close()
         _put_list(self.out, self.protocol, c">", item)
@@ -339,12 +356,25 @@ cdef class RespConnection(Connection):
             self.settle()
             _on_step_response(self, id, response)
 
-    def reserve(self, uint64_t id, Py_ssize_t size):
-        """Count *size* bytes for the reply to a command until that is ready. Return False if there is no memory for it.
+    def reserve(self, Py_ssize_t size, *, bint has_written):
+        """Count *size* bytes of a reply that is being gathered, until `release`. Return False if they do not fit.
 
-        A script of a few bytes can have a large reply, and hundreds may be in flight before the first one shows that.
+        A command of a few bytes can have a large reply, and hundreds may be in flight before the first one shows that.
         """
-        return size < LARGE or self.lost or _reserve(self, id, size)
+        cdef Py_ssize_t factor = LENIENCY if has_written else 1
+        # A command may begin while some output is unsent, and that must not make the largest reply fail.
+        cdef Py_ssize_t most = factor * BACKLOG_MAX + READ_BELOW
+        self.count_output()
+        if self.counted + size > most or self.handler.held + size > factor * NODE_BACKLOG_MAX:
+            return False
+        self.release(-size)
+        return True
+
+    def release(self, Py_ssize_t size):
+        """Stop counting bytes that `reserve` has counted."""
+        if not self.lost:
+            self.ready_bytes -= size
+            self.count_output()
 
     # ---- what the request path calls: see `Connection`
 

@@ -4,9 +4,12 @@
 from dynafast.limits import KEY_MAX, RECORD_MAX
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
 
+from dynafast._ext.data.values cimport WORDS_LIMIT
+
 cdef enum:
     PLACES = 256                    # of the hash table of direct commands
     NAME_MAX = 8                    # commands with longer names are rare
+    SINGLE_WORDS_MAX = 16           # so are those on one key with more words, whose memory a `Procedure` counts
 
 cdef enum Form:
     SINGLE                          # on one key
@@ -62,7 +65,8 @@ def run_directly(bytes name not None, Py_ssize_t arity, *, bint reads, bint lww,
         return                              # the node runs it
     direct.operation, direct.reads, direct.lww = each or name, reads, lww
     direct.bare = [[direct.operation]]
-    direct.least, direct.most = abs(arity), arity if arity > 0 else WORDS_LIMIT
+    direct.least = abs(arity)
+    direct.most = arity if arity > 0 else WORDS_LIMIT if each else SINGLE_WORDS_MAX
     direct.form = {None: SINGLE, b"GET": VALUES, b"SET": PAIRS, b"DEL": SUM, b"EXISTS": SUM}[each]
     direct.plain = {b"GET": PLAIN_GET, b"SET": PLAIN_SET}.get(name, FREE)
     _DIRECT[_place(code)] = direct
@@ -76,7 +80,7 @@ cdef inline int _begin_direct(RespConnection conn) except -1:
     cdef Direct direct = <Direct>_DIRECT[_place(_code(args[0].at, args[0].size))]
     if direct is None or not (direct.least <= count <= direct.most and (conn.atomic or direct.lww)):
         return NOT_MINE
-    if direct.form == PAIRS and count % 2 == 0:
+    if direct.form == PAIRS and (count % 2 == 0 or not conn.key_by_key):
         return NOT_MINE
     for i in range(1, 2 if direct.form == SINGLE else count):
         if (i % 2 or direct.form != PAIRS) and not _is_usual_key(conn, &args[i]):
@@ -176,6 +180,12 @@ cdef bint _continue_batch(RespConnection conn) except -1:
     cdef bytes key
     cdef Hold hold
     while batch.next < len(batch.keys):
+        if batch.size > _VALUES_MAX:        # the command has failed, so the other keys are not read
+            batch.left -= len(batch.keys) - batch.next
+            conn.batch = None
+            if not batch.left:
+                _finish_batch(conn, batch)
+            return True
         i = batch.next
         key = batch.keys[i]
         if not conn._may_send() or _must_wait(conn, key, direct.reads):

@@ -9,6 +9,9 @@ from libc.stdint cimport int64_t
 from dynafast._ext.codec cimport reserve
 from dynafast._ext.recursion cimport Py_EnterRecursiveCall, Py_LeaveRecursiveCall
 
+cdef enum:
+    ELEMENT_OVERHEAD = 32           # memory of an element of a reply, besides its bytes
+
 # What the methods of the node raise for a command that they refuse, or whose arguments make no sense.
 cdef tuple _REFUSALS = (RequestError, StoreError, ValueError, LookupError, ArithmeticError)
 
@@ -83,6 +86,30 @@ cdef int _put_reply(Buffer out, int protocol, item) except -1:
     if isinstance(item, dict):
         return _put_typed(out, protocol, c"%", [part for pair in item.items() for part in pair])
     return _put_list(out, protocol, c"*", item)
+
+
+cpdef Py_ssize_t reply_size(reply) except -1:
+    """Return about how much memory the elements and the bytes of a reply take. Numbers and statuses take none."""
+    cdef Py_ssize_t size = 0
+    if isinstance(reply, bytes):
+        return PyBytes_GET_SIZE(reply)
+    if isinstance(reply, str):
+        return 0 if len(<str>reply) <= ELEMENT_OVERHEAD else len(<str>reply)
+    if isinstance(reply, Typed):
+        elements = [(<Typed>reply).value]
+    elif isinstance(reply, dict):
+        elements = (<dict>reply).items()
+    elif isinstance(reply, (list, tuple)):
+        elements = reply
+    else:
+        return 0
+    Py_EnterRecursiveCall(" while measuring a reply")
+    try:
+        for element in elements:
+            size += ELEMENT_OVERHEAD + reply_size(element)
+    finally:
+        Py_LeaveRecursiveCall()
+    return size
 
 
 cdef int _put_list(Buffer out, int protocol, uint8_t mark, items) except -1:

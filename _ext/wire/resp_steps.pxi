@@ -1,9 +1,5 @@
 # Part of resp.pyx: runs the commands that the node has written as generators (`dynafast.core.redis.steps`).
 
-cdef enum:
-    BACKLOG_MAX = 64 * 1024 * 1024  # bytes of unsent replies beyond which a connection gets no large one of a script
-    NODE_BACKLOG_MAX = 4 * BACKLOG_MAX
-
 
 @cython.final
 cdef class Procedure(Composite):
@@ -16,12 +12,14 @@ cdef class Procedure(Composite):
     cdef bint known                 # some step was, so the node is told when the command ends
     cdef object responses           # of the present step: a list, or with `single` the one response
     cdef bint sending               # the requests of the present step are being sent
-    cdef list held                  # counts the large replies of its Lua scripts
+    cdef list parts                 # the present step, unless it is `single`
+    cdef Py_ssize_t words_size      # see `RespConnection`
 
 
 cdef int _begin_procedure(RespConnection conn) except -1:
     """Begin the present command if it has steps. Return a `Progress`."""
     cdef Procedure procedure = conn.delayed
+    cdef Py_ssize_t i
     if procedure is None:                   # else it was planned before, and had to wait
         try:
             plan = conn.node.plan(conn, _words(conn))
@@ -43,6 +41,9 @@ cdef int _begin_procedure(RespConnection conn) except -1:
     for key in procedure.keys:
         _mark(conn, key, HOLDS_ALL)
     conn.barred = procedure.apart
+    for i in range(conn.reader.count):
+        procedure.words_size += WORD_OVERHEAD + conn.reader.args[i].size
+    conn.words_size += procedure.words_size
     _advance(conn, procedure)
     return HANDLED
 
@@ -66,13 +67,13 @@ cdef int _advance(RespConnection conn, Procedure procedure) except -1:
         _unmark(conn, _bucket(key))
     if procedure.apart:
         conn.barred = False
-    procedure.held = None
+    conn.words_size -= procedure.words_size
     if procedure.error is None:
         _finish(conn, procedure.slot, reply)
     else:
         _finish_line(conn, procedure.slot, procedure.error)
     if procedure.known:
-        conn.node.ended(conn, procedure.slot)
+        conn.node.ended(conn, procedure.slot, procedure.error)
     return 0
 
 
@@ -87,6 +88,7 @@ cdef int _send_step(RespConnection conn, Procedure procedure, object step) excep
         conn.begin_request()
         conn.node.step(conn, procedure.slot, step)
         return 0
+    procedure.parts = step
     procedure.left = len(step)
     procedure.requests, procedure.responses = [None] * procedure.left, [None] * procedure.left
     for i, part in enumerate(step):
@@ -104,22 +106,14 @@ cdef int _on_step_response(RespConnection conn, uint64_t id, object response) ex
     if procedure.single:
         procedure.responses = response
     else:
+        keep = procedure.parts[id >> INDEX_SHIFT].keep
+        if keep is not None and response is not None:
+            response = keep(response[0]), response[1]
         procedure.responses[id >> INDEX_SHIFT] = response
     procedure.left -= 1
     return 0 if procedure.left or procedure.sending else _advance(conn, procedure)
 
 
 cdef int _on_conflict(RespConnection conn, uint64_t id) except -1:
-    """The key has another version than a step has named. The command drops what its scripts have made of it."""
-    (<Procedure>conn.objects[id & SLOT_MASK]).held = None
+    """The key has another version than a step has named."""
     return _on_step_response(conn, id, None)
-
-
-cdef bint _reserve(RespConnection conn, uint64_t id, Py_ssize_t size) except -1:
-    cdef Procedure procedure = conn.objects[id & SLOT_MASK]
-    conn.count_output()
-    if conn.held + conn.counted + size > BACKLOG_MAX or conn.handler.held + size > NODE_BACKLOG_MAX:
-        return False
-    procedure.held = procedure.held or []
-    procedure.held.append(conn.hold(size))
-    return True

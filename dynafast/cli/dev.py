@@ -44,8 +44,17 @@ USUAL_PORTS = Ports(
 )
 @click.option("--regions", metavar="NAME,...", help="Spread the nodes over regions, such as eu,us.")
 @click.option("--free-ports", is_flag=True, help="Use any free ports, so that several clusters can run at once.")
+@click.option("--redis-key-by-key", is_flag=True, help=OPTIONS["redis_key_by_key"].meaning)
 @click.pass_context
-def dev(ctx: click.Context, *, data: Path | None, nodes: int | None, regions: str | None, free_ports: bool) -> None:
+def dev(
+    ctx: click.Context,
+    *,
+    data: Path | None,
+    nodes: int | None,
+    regions: str | None,
+    free_ports: bool,
+    redis_key_by_key: bool,
+) -> None:
     """Run a local cluster for development, until Ctrl-C.
 
     It has three nodes from port 7411 on, and a port for Redis clients, 6379. If their packages are installed, it also
@@ -55,12 +64,13 @@ def dev(ctx: click.Context, *, data: Path | None, nodes: int | None, regions: st
     The exit status is 4 if a server has failed and was not started again.
     """
     if ctx.invoked_subcommand is not None:
-        if data or nodes or regions or free_ports:
+        if data or nodes or regions or free_ports or redis_key_by_key:
             raise click.UsageError(f"these options start a cluster. {ctx.invoked_subcommand} finds one by --at")
         return
     began = time.monotonic()
     names = [] if regions is None else OPTIONS["regions"].parse("--regions", regions).split(",")
-    cluster = DevCluster(nodes, names, data and with_home(data), Ports() if free_ports else USUAL_PORTS)
+    options = ["--redis-key-by-key"] if redis_key_by_key else []
+    cluster = DevCluster(nodes, names, data and with_home(data), Ports() if free_ports else USUAL_PORTS, options)
     _interrupt_on_signals()
     with suppress(KeyboardInterrupt), cluster:
         for port in cluster.taken_ports:

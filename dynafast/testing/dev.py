@@ -70,6 +70,7 @@ class DevCluster(Cluster):
         regions: their names; none: those that *data* has, if any.
         data: a directory that keeps the cluster from one run to the next; None: a temporary one.
         ports: where the servers listen.
+        options: further flags for every node.
 
     Attributes:
         dashboard, gateway: these servers; None if their packages are not installed.
@@ -81,9 +82,11 @@ class DevCluster(Cluster):
         ConfigError: *data* holds something else or a cluster of another shape, or is in use.
     """
 
-    def __init__(self, nodes: int | None, regions: Sequence[str], data: Path | None, ports: Ports) -> None:
+    def __init__(
+        self, nodes: int | None, regions: Sequence[str], data: Path | None, ports: Ports, options: Sequence[str] = ()
+    ) -> None:
         self._shape = _choose_shape(nodes, list(regions), data)
-        options = ["--feed", FEED, "--if-removed", "halt"]
+        options = ["--feed", FEED, "--if-removed", "halt", *options]
         super().__init__(self._shape.nodes, regions=self._shape.regions, options=options, folder=data)
         self.dashboard: Dashboard | None = None
         self.gateway: Gateway | None = None

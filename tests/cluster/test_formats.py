@@ -19,8 +19,10 @@ def connect(cluster: Cluster, database: int) -> redis.Redis:
 @pytest.mark.parametrize("name", ["export.bin", "export.jsonl"])
 def test_an_export_with_collections_and_databases_is_imported_whole(tmp_path: Path, name: str) -> None:
     with Cluster(1, options=OPTIONS) as source, connect(source, 0) as zero, connect(source, 7) as seven:
-        zero.pipeline().hset("h", mapping={"a": 1}).expire("h", 1000).sadd("s", "m").set("far", 1, exat=2**37).execute()
-        seven.pipeline().zadd("h", {"m": 0.1}).rpush("l", "a", "b").set("s", "text", ex=1000).execute()
+        zero.pipeline(transaction=False).hset("h", mapping={"a": 1}).expire("h", 1000).sadd("s", "m").set(
+            "far", 1, exat=2**37
+        ).execute()
+        seven.pipeline(transaction=False).zadd("h", {"m": 0.1}).rpush("l", "a", "b").set("s", "text", ex=1000).execute()
         with source.client() as client:
             assert [key for key, _ in client.atomic.items()] == [b"far"]
             with pytest.raises(RefusedError, match="Redis client"):

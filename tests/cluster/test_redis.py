@@ -23,13 +23,13 @@ MIB = 1024 * 1024
 
 @pytest.fixture(scope="module")
 def three() -> Iterator[Cluster]:
-    with Cluster(3, options=["--resp", "127.0.0.1:0"]) as cluster:
+    with Cluster(3, options=["--resp", "127.0.0.1:0", "--redis-key-by-key"]) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module", params=["reactor", "streams"])
 def one(request: pytest.FixtureRequest) -> Iterator[Node]:
-    options = ["--resp", "127.0.0.1:0", "--sockets", request.param]
+    options = ["--resp", "127.0.0.1:0", "--redis-key-by-key", "--sockets", request.param]
     with Cluster(1, replicas=1, partitions=8, durability="interval", options=options) as cluster:
         yield cluster.nodes[0]
 

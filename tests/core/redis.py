@@ -8,11 +8,12 @@ from tests.oracle import resp
 
 
 class RedisPipe:
-    """Drives the core's end as a shell does."""
+    """Drives the core's end as a shell does. Unlike a node's default, commands may name several keys."""
 
-    def __init__(self, member: Member, *, all_atomic: bool = False) -> None:
+    def __init__(self, member: Member, *, all_atomic: bool = False, key_by_key: bool = True) -> None:
         self.member = member
         self.connection: RespConnection = member.node.accept_redis(all_atomic=all_atomic)
+        self.connection.key_by_key = key_by_key
         self.received = b""
         member.ends[self.connection] = self._take
 

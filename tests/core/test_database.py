@@ -141,10 +141,20 @@ def test_patterns_match_as_defined(pattern: str, text: str) -> None:
     assert bool(glob(pattern.encode()).fullmatch(text.encode())) == fits(pattern, text)
 
 
+@pytest.mark.parametrize("length", [63, 64, 65, 128, 255])
+def test_long_patterns_match_at_every_place(length: int) -> None:
+    assert glob(b"a" * length).fullmatch(b"a" * length)
+    for at in range(length):
+        pattern = glob(b"a" * at + b"*" + b"b" * (length - at))
+        assert pattern.fullmatch(b"a" * at + b"ba" + b"b" * (length - at))
+        assert not pattern.fullmatch(b"a" * at + b"ba" + b"b" * (length - at - 1))
+
+
 @pytest.mark.alone
 def test_no_pattern_takes_long() -> None:
     begun = time.process_time()
     assert not glob(b"a*" * 127 + b"b").fullmatch(b"a" * 4000)
+    assert not glob(b"*" + b"?" * 253 + b"b*").fullmatch(b"a" * 10_000_000)
     assert time.process_time() - begun < 1.0
     with pytest.raises(CommandError, match="at most 256 bytes"):
         glob(b"*" * 257)
@@ -282,8 +292,9 @@ def test_no_reply_has_more_than_64_mib_of_values(pipe: RedisPipe) -> None:
     for key in keys:
         pipe.ask(b"GET", key)
     pipe.ask(b"INCR", b"n")
-    *values, refused, counted = pipe.ask(b"EXEC")
-    assert (len(values[7]), "67108864 bytes" in str(refused), counted) == (8_000_001, True, 1)
+    *values, counted = pipe.ask(b"EXEC")
+    [refused] = [value for value in values if isinstance(value, Error)]
+    assert ("67108864 bytes" in refused, counted) == (True, 1)
 
 
 def test_commands_on_one_key_that_read_and_write_too_much_do_nothing(pipe: RedisPipe) -> None:
@@ -293,13 +304,6 @@ def test_commands_on_one_key_that_read_and_write_too_much_do_nothing(pipe: Redis
         pipe.ask(b"APPEND", b"k", b"y")
     assert all("nothing was done" in str(reply) for reply in pipe.ask(b"EXEC"))
     assert pipe.ask(b"STRLEN", b"k") == 8_000_001
-
-
-def test_a_transaction_keeps_a_bounded_queue(pipe: RedisPipe) -> None:
-    pipe.ask(b"MULTI")
-    assert [pipe.ask(b"SET", b"k", bytes(8_000_000)) for _ in range(2)] == ["QUEUED"] * 2
-    assert "16777216 bytes" in str(pipe.ask(b"SET", b"k", bytes(8_000_000)))
-    assert "EXECABORT" in str(pipe.ask(b"EXEC"))
 
 
 @pytest.mark.alone

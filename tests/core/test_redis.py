@@ -194,7 +194,7 @@ def test_a_transaction_is_refused_as_a_whole(pipe: RedisPipe) -> None:
     pipe.send_raw(b"SET k v\r\nMULTI\r\nSET k w\r\nMULTI\r\nDEL k\r\nEXEC\r\nGET k\r\nMULTI\r\nDISCARD\r\nGET k\r\n")
     refusal = f"ERR a transaction needs atomic keys: {ALTERNATIVE}"
     nested = "ERR MULTI calls can not be nested"
-    aborted = "EXECABORT Transaction discarded because of previous errors."
+    aborted = f"EXECABORT Transaction discarded because of: {refusal.removeprefix('ERR ')}"
     assert pipe.wait(10) == ["OK", "OK", refusal, nested, refusal, aborted, b"v", "OK", "OK", b"v"]
 
 

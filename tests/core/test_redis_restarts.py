@@ -3,7 +3,7 @@
 import pytest
 
 from dynafast.access import Level
-from dynafast.core.redis import channels, script_cache, shutdown, surveys
+from dynafast.core.redis import channels, script_cache, shutdown, subscribers, surveys
 from dynafast.protocol import Op
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe, ask
@@ -142,7 +142,7 @@ def test_pubsub_refuses_what_it_cannot_report_whole(cluster, monkeypatch):
     subscriber(cluster, 1)
     subscriber(cluster, 1, "SUBSCRIBE more")
     pipe = connect(cluster, 0)
-    monkeypatch.setattr(channels, "LISTED_MAX", 4)
+    monkeypatch.setattr(subscribers, "LISTED_MAX", 4)
     monkeypatch.setattr(surveys, "IN_FLIGHT_MAX", 2)
     assert "at most" in ask(pipe, "PUBSUB CHANNELS")
     assert ask(pipe, "PUBSUB CHANNELS n*") == [b"news"]

@@ -1,11 +1,13 @@
-"""Scripts on one key take turns, so that none has to run again, and no command waits for one that has ended."""
+"""Scripts on one key take turns, and share a write. No command waits for one that has ended."""
 
 from collections.abc import Callable
 from functools import partial
+from random import Random
 from typing import Any
 
 import pytest
 
+from dynafast.core.redis import scripting
 from dynafast.core.redis.steps import Run
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
@@ -96,3 +98,117 @@ def test_transactions_that_name_keys_in_opposite_orders_both_finish(scripts: Scr
         for words in ([b"MULTI"], *([*INCR, key] for key in keys.split()), [b"EXEC"]):
             pipe.send(*words)
     assert [pipe.wait(4)[-1] for pipe in pipes] == [[1, 2], [1, 2]]
+
+
+# ---- commands that wait share a write
+
+
+def test_scripts_on_a_hot_key_share_their_writes(scripts: Scripts, monkeypatch: pytest.MonkeyPatch) -> None:
+    pipes = connect(scripts, 60)
+    writes = []
+    monkeypatch.setattr(scripting, "_writing", lambda draft, real=scripting._writing: writes.append(1) or real(draft))
+    for pipe in pipes:
+        pipe.send(*INCR, b"hot")
+    assert [pipe.wait(1)[0] for pipe in pipes] == list(range(1, 61))
+    assert len(writes) == 6, "groups of 1, 2, 4, 8, 16 and the rest"
+
+
+def at_fourth(scripts: Scripts) -> list[RedisPipe]:
+    """Send seven increments. Return the last four, which will form a group, once the first of them is running."""
+    pipes = connect(scripts, 7)
+    cluster = pipes[0].member.cluster
+    for pipe in pipes:
+        pipe.send(*INCR, b"hot")
+    cluster.run_until(lambda: scripts.runs == 3)
+    scripts.held = []
+    assert [pipe.wait(1)[0] for pipe in pipes[:3]] == [1, 2, 3]
+    cluster.run_until(lambda: scripts.runs == 4)
+    return pipes[3:]
+
+
+def test_a_group_learns_its_outcome_although_the_client_of_its_writer_is_gone(scripts: Scripts) -> None:
+    *others, writer = at_fourth(scripts)
+    scripts.release()
+    writer.connection.drop()
+    assert writer.connection.abandoned
+    assert [pipe.wait(1)[0] for pipe in others] == [4, 5, 6]
+    writer.member.cluster.run_until(lambda: writer.connection.lost)
+    assert others[0].ask(b"GET", b"hot") == b"7"
+
+
+def test_a_group_begins_again_if_its_draft_is_lost(scripts: Scripts) -> None:
+    first, second, *others = at_fourth(scripts)
+    scripts.held.pop()()
+    second.connection.drop()
+    scripts.release()
+    assert sorted(pipe.wait(1)[0] for pipe in (first, *others)) == [4, 5, 6]
+
+
+def test_a_group_begins_again_after_another_write(scripts: Scripts) -> None:
+    pipes = at_fourth(scripts)
+    assert RedisPipe(pipes[0].member.cluster.members[1], all_atomic=True).ask(b"INCRBY", b"hot", b"100") == 103
+    scripts.release()
+    assert sorted(pipe.wait(1)[0] for pipe in pipes) == [104, 105, 106, 107]
+
+
+def test_a_group_shares_the_error_of_its_write(scripts: Scripts) -> None:
+    pipes = at_fourth(scripts)
+    member, *others = pipes[0].member.cluster.members
+    for other in others:
+        member.cluster.hold(member, other)
+    scripts.release()
+    [error] = {pipe.wait(1)[0] for pipe in pipes}
+    assert error.count("outcome unknown") == 1
+
+
+def test_a_draft_expires(scripts: Scripts) -> None:
+    pipes, scripts.held = connect(scripts, 3), []
+    source = b"local n = redis.call('incr', KEYS[1]) redis.call('pexpire', KEYS[1], ARGV[1]) return n"
+    for pipe, ttl_ms in zip(pipes, (b"9000", b"1", b"9000"), strict=True):
+        pipe.send(b"EVAL", source, b"1", b"hot", ttl_ms)
+    for _ in pipes:
+        pipes[0].member.cluster.run_until(lambda: bool(scripts.held))
+        run_ms(pipes[0].member.cluster, 10)
+        scripts.held.pop()()
+    assert [pipe.wait(1)[0] for pipe in pipes] == [1, 2, 1]
+
+
+def test_a_transaction_that_watches_the_key_joins_no_group(scripts: Scripts) -> None:
+    first, second, watcher = connect(scripts, 3)
+    watcher.send(b"WATCH", b"hot")
+    watcher.wait(1)
+    for pipe in (first, second):
+        pipe.send(*INCR, b"hot")
+    for words in ([b"MULTI"], [*INCR, b"hot"], [b"EXEC"]):
+        watcher.send(*words)
+    assert (first.wait(1), second.wait(1), watcher.wait(3)[-1]) == ([1], [2], None)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_increment_is_lost_or_repeated_among_rivals_and_closing_connections(scripts: Scripts, seed: int) -> None:
+    rng = Random(seed)
+    cluster = Cluster(3, script_runner=scripts)
+    scripts.held = []
+    waiting: dict[RedisPipe, int] = {}
+    counts: list[int] = []
+    abandoned = 0
+    while len(counts) < 150 or waiting:
+        while len(counts) < 150 and len(waiting) < 20:
+            pipe = RedisPipe(rng.choices(cluster.members, (8, 2, 1))[0], all_atomic=True)
+            pipe.send(*(INCR if rng.random() < 0.97 else [b"INCR"]), b"hot")
+            waiting[pipe] = max(counts, default=0)
+        while scripts.held and rng.random() < 0.8:
+            scripts.held.pop(rng.randrange(len(scripts.held)))()
+        if rng.random() < 0.1:
+            gone = rng.choice([pipe for pipe in waiting if pipe.connection.pins] or list(waiting))
+            gone.connection.drop()
+            del waiting[gone]
+            abandoned += 1
+        cluster.step()
+        for pipe in list(waiting):
+            for count in pipe.answers():
+                assert count > waiting.pop(pipe), "it has missed an increment that was acknowledged before it began"
+                counts.append(count)
+    assert len(set(counts)) == len(counts)
+    total = int(RedisPipe(cluster.members[0], all_atomic=True).ask(b"GET", b"hot"))
+    assert max(counts) <= total <= len(counts) + abandoned

@@ -55,6 +55,16 @@ def three() -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.fixture(scope="module")
+def key_by_key(three: Cluster) -> Address:
+    """The address of a node with the setting that the guide names. The first node keeps the default."""
+    node = three.nodes[-1]
+    node.stop()
+    node.options = (*node.options, "--redis-key-by-key")
+    node.start()
+    return addresses(three)[-1]
+
+
 @pytest.fixture(autouse=True)
 def _collected() -> Iterator[None]:
     """Let the libraries leave connections open: those of a test are collected before its warnings count."""
@@ -228,9 +238,9 @@ def test_a_library_goes_on_at_the_next_node_when_its_node_dies(library: Callable
             assert store.get(str(number)) == f"value {number}"
 
 
-def test_caches_of_django(three: Cluster) -> None:
+def test_caches_of_django(three: Cluster, key_by_key: Address) -> None:
     django_cache(addresses(three))
-    host, port = addresses(three)[0]
+    host, port = key_by_key
     for cache in (
         DjangoCache(f"redis://{host}:{port}", {}),
         DjangoRedisCache(f"redis://{host}:{port}", {"OPTIONS": {"CLIENT_CLASS": "django_redis.client.DefaultClient"}}),
@@ -245,6 +255,31 @@ def test_caches_of_django(three: Cluster) -> None:
         assert cache.get("a", "none") == "none"
         cache.clear()
         assert cache.get("b") is None
+
+
+def test_by_default_a_cache_is_told_what_it_needs_to_set_many_keys(three: Cluster) -> None:
+    django_cache(addresses(three))
+    host, port = addresses(three)[0]
+    cache = DjangoCache(f"redis://{host}:{port}", {})
+    with pytest.raises(redis.ResponseError, match="--redis-key-by-key"):
+        cache.set_many({"one": 1, "other": 2})
+    cache.set_many({"one": 1})
+    assert cache.get_many(["one", "other"]) == {"one": 1}
+    cache.delete_many(["one", "other"])
+
+
+@pytest.mark.parametrize("ttl", [None, 60])
+def test_py_key_value_puts_many(key_by_key: Address, ttl: int | None) -> None:
+    host, port = key_by_key
+    keys, values = [f"a{ttl}", f"b{ttl}"], [{"value": 1}, {"value": 2}]
+
+    async def use() -> None:
+        async with RedisStore(host=host, port=port) as store:
+            await store.put_many(keys, values, ttl=ttl)
+            assert await store.get_many(keys) == values
+            assert await store.delete_many(keys) == 2
+
+    asyncio.run(use())
 
 
 @pytest.fixture(scope="module")
@@ -267,9 +302,9 @@ def pass_tests_of_django(tests: Path, *labels: str, **changed: object) -> None:
     assert int(re.findall(r"^Ran (\d+) tests", done.stderr, re.MULTILINE)[0]) > 50
 
 
-def test_django_passes_its_own_tests_of_redis(three: Cluster, tests_of_django: Path) -> None:
+def test_django_passes_its_own_tests_of_redis(key_by_key: Address, tests_of_django: Path) -> None:
     """At the address that it expects, which names no database."""
-    host, port = addresses(three)[0]
+    host, port = key_by_key
     cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://{host}:{port}"}
     pass_tests_of_django(tests_of_django, "cache.tests.RedisCacheTests", CACHES={"default": cache})
 
@@ -296,9 +331,9 @@ def test_django_passes_its_own_tests_of_sessions_and_logins(tests_of_django: Pat
         pass_tests_of_django(tests_of_django, *labels, **engine)
 
 
-def test_extras_of_django_redis(three: Cluster) -> None:
+def test_extras_of_django_redis(three: Cluster, key_by_key: Address) -> None:
     django_cache(addresses(three))
-    host, port = addresses(three)[0]
+    host, port = key_by_key
     options = {"OPTIONS": {"CLIENT_CLASS": "django_redis.client.DefaultClient"}}
     cache = DjangoRedisCache(f"redis://{host}:{port}", options)
     cache.set("a1", 1, timeout=60)
@@ -332,8 +367,8 @@ def test_cachelib_counts_and_clears(three: Cluster) -> None:
     assert not cache.has("n")
 
 
-def test_aiocache_sets_on_condition(three: Cluster) -> None:
-    host, port = addresses(three)[0]
+def test_aiocache_sets_on_condition(key_by_key: Address) -> None:
+    host, port = key_by_key
 
     async def use() -> None:
         async with aiocache.RedisCache(endpoint=host, port=port, namespace="aio:") as cache:

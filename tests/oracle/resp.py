@@ -7,6 +7,7 @@ VALUE_MAX = 8 * 1024 * 1024
 COMMAND_MAX = 16 * 1024 * 1024
 BULK_MAX = 512 * 1024 * 1024
 ARGUMENTS_MAX = 1024 * 1024
+WORDS_MAX = 100_000
 INLINE_MAX = 64 * 1024
 
 
@@ -59,7 +60,7 @@ def _command(data: bytes, start: int) -> tuple[list[bytes] | None, int] | None:
     if count > ARGUMENTS_MAX:
         raise Lost("invalid multibulk length")
     words: list[bytes] = []
-    large = False
+    large = count > WORDS_MAX
     for _ in range(count):
         if at == len(data):
             return None

@@ -127,11 +127,12 @@ class Pair:
 
 
 def compare(server: Path, protocol: int, steps: list[Step]) -> None:
-    """Send the steps to both servers, and then read all that they hold."""
+    """Send the steps to both servers, and then read all that they hold. With RESP2, ours runs them key by key."""
     member = lone_node().members[0]
     with ExitStack() as stack:
         *pairs, last = [
-            Pair(Ours(member, all_atomic=True), stack.enter_context(closing(Real(server)))) for _ in range(3)
+            Pair(Ours(member, all_atomic=True, key_by_key=protocol == 2), stack.enter_context(closing(Real(server))))
+            for _ in range(3)
         ]
         last.real.ask(b"FLUSHALL")
         last.real.ask(b"SCRIPT", b"FLUSH")

@@ -94,5 +94,5 @@ def test_the_replies_of_scripts_that_a_connection_holds_are_bounded(ours: Ours) 
     ours.send_raw(command(b"MULTI") + command(b"EVAL", large, b"0") * 6 + command(b"EXEC"))
     replies = ours.wait(8)[-1]
     assert [len(reply) for reply in replies[:3]] == [20] * 3
-    assert all(reply.startswith("OVERLOADED") for reply in replies[3:])
+    assert all(reply.startswith("ERR a reply may have at most") for reply in replies[3:])
     assert len(ours.ask(b"EVAL", large, b"0")) == 20

@@ -22,7 +22,7 @@ class Limit(Enum):
         "the caller stopped reading its responses: check whether it hangs, and check the network. "
         "If it sends a whole pipeline before it reads, keep all such pipelines below 128 MiB together"
     )
-    SLOW_SUBSCRIBER = "a subscriber left 4 MiB of messages unread: let it read faster, or publish less"
+    SLOW_SUBSCRIBER = "a subscriber left 4 MiB unread, or all clients 512 MiB: let them read faster, or publish less"
     BAD_FRAMING = "the caller sent a message that is too long or malformed: check its port and its TLS settings"
     UNFINISHED_MESSAGE = (
         "the caller did not finish its handshake, login or message: check its TLS settings, its token and the network"

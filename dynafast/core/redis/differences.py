@@ -17,10 +17,11 @@ class Difference(NamedTuple):
 
 DIFFERENCES = {
     "one key": Difference(
-        "Only one key is changed atomically. `MSET`, `DEL`, `MGET`, `SUNION` and transactions handle several keys one"
-        " by one. `MSETNX`, `WATCH`, `LMOVE`, `RPOPLPUSH`, `LMPOP`, `ZMPOP`, `SORT` and scripts take one key. A script,"
-        " and a transaction after `WATCH`, may use no other key.",
-        "several keys cannot be changed atomically|no other key",
+        "Only one key is changed atomically. A transaction, `MSET`, and `SUNION`, `ZUNION` and their variants take one"
+        " key, unless the node runs them [key by key](redis.md#several-keys). `MGET`, `DEL`, `UNLINK`, `EXISTS` and"
+        " `TOUCH` handle their keys one by one. `MSETNX`, `WATCH`, `LMOVE`, `RPOPLPUSH`, `LMPOP`, `ZMPOP`, `SORT` and"
+        " scripts always take one key. A script, and a transaction after `WATCH`, may use no other key.",
+        "several keys (cannot be changed atomically|are not atomic together)|no other key",
     ),
     "transactions": Difference(
         "`SELECT`, `AUTH`, `HELLO`, `SCRIPT`, `PUBSUB`, subscriptions, and commands on all keys such as `KEYS` and"

@@ -135,5 +135,5 @@ def scan(value: Value, args: Words) -> Reply:
     """Return the matching fields and their values, all in one page."""
     cursor_of(args[0])
     fields = value.open(HASH)
-    found = scan_members(fields, args[1:])
+    found = scan_members(value, fields, args[1:])
     return [b"0", flattened(found, [fields[name] for name in found])]

@@ -5,7 +5,7 @@ from functools import partial
 from dynafast._ext.data import values
 from dynafast._ext.data.values import Value, integer
 from dynafast.core.redis.replies import Reply, first_error
-from dynafast.core.redis.table import COLLECTIONS, LWW, READ, WRITE, Kind, Spread, Words, command
+from dynafast.core.redis.table import COLLECTIONS, INDEPENDENT, LWW, READ, WRITE, Kind, Spread, Words, command
 from dynafast.core.redis.value import load_collection, type_name
 
 compiled = partial(command, family="keys")
@@ -27,15 +27,15 @@ compiled("EXPIRETIME key", 2, READ | LWW, unit=1000, absolute=True)(values.time_
 compiled("PEXPIRETIME key", 2, READ | LWW, unit=1, absolute=True)(values.time_left)
 
 
-@command("DEL key [key ...]", -2, WRITE | LWW, kind=Kind.KEYS, each=b"DEL")
-@command("UNLINK key [key ...]", -2, WRITE | LWW, kind=Kind.KEYS, each=b"DEL")
+@command("DEL key [key ...]", -2, WRITE | LWW | INDEPENDENT, kind=Kind.KEYS, each=b"DEL")
+@command("UNLINK key [key ...]", -2, WRITE | LWW | INDEPENDENT, kind=Kind.KEYS, each=b"DEL")
 def delete(keys: Words) -> Spread:
     """Delete keys, each by itself, and count those that existed."""
     return _counted(keys, b"DEL")
 
 
-@command("EXISTS key [key ...]", -2, READ | LWW, kind=Kind.KEYS, each=b"EXISTS")
-@command("TOUCH key [key ...]", -2, READ | LWW, kind=Kind.KEYS, each=b"EXISTS")
+@command("EXISTS key [key ...]", -2, READ | LWW | INDEPENDENT, kind=Kind.KEYS, each=b"EXISTS")
+@command("TOUCH key [key ...]", -2, READ | LWW | INDEPENDENT, kind=Kind.KEYS, each=b"EXISTS")
 def exists(keys: Words) -> Spread:
     """Count the keys that exist."""
     return _counted(keys, b"EXISTS")

@@ -10,6 +10,7 @@ from dynafast.core.redis.value import LIST, SET, ZSET, type_name
 READS, WRITES = READ | COLLECTIONS, WRITE | COLLECTIONS
 TWO_KEYS = Positions(1, 2, 1)
 SIDES = (b"LEFT", b"RIGHT")
+SORT_COST = 128  # the `Value.work` of sorting, for each member
 
 
 @command("LPUSH key element [element ...]", -3, WRITES, left=True)
@@ -229,6 +230,7 @@ def sort(value: Value, args: Words) -> Reply:
             raise syntax_error()
         at += 1
     items = sorted(value.open({"set": SET, "zset": ZSET}.get(type_name(value), LIST)))
+    value.work += SORT_COST * len(items)
     if not alphabetic:
         items.sort(key=lambda item: double(item, "One or more scores can't be converted into double", lenient=True))
     return items[:: -1 if descending else 1][max(0, offset) :][: None if count < 0 else count]

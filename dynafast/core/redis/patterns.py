@@ -3,59 +3,24 @@
 import re
 from typing import NamedTuple
 
-from dynafast._ext.data.values import CommandError, UnsupportedError, integer, syntax_error
+from dynafast._ext.data.glob import Glob
+from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, syntax_error
 
-PATTERN_MAX = 256  # bytes
 _CURSOR = re.compile(rb"[+-]?\d{1,20}|")
 
 
-def glob(pattern: bytes, flags: int = 0) -> re.Pattern[bytes]:
-    """Translate a pattern: ``*``, ``?``, ``[a-c]``, ``[^a]``; a backslash escapes the next byte.
-
-    Matching takes time proportional to the product of both lengths at most: the text between two stars is searched
-    from left to right, and its first occurrence is kept. Raises CommandError.
-    """
-    if len(pattern) > PATTERN_MAX:
-        raise UnsupportedError(f"a pattern must have at most {PATTERN_MAX} bytes")
-    pieces, out, rest = [], b"", pattern  # a star follows each of the pieces
-    while rest:
-        letter, rest = rest[:1], rest[1:]
-        if letter == b"*":
-            pieces.append(out)
-            out = b""
-        elif letter == b"?":
-            out += b"."
-        elif letter == b"[":
-            choice, rest = _class(rest)
-            out += choice
-        else:
-            if letter == b"\\" and rest:
-                letter, rest = rest[:1], rest[1:]
-            out += re.escape(letter)
-    if pieces:
-        middle = b"".join(b"(?>.*?%s)" % piece for piece in pieces[1:] if piece)
-        out = pieces[0] + middle + b".*" + out
-    return re.compile(out, re.DOTALL | flags)
-
-
-def _class(rest: bytes) -> tuple[bytes, bytes]:
-    """Translate what follows a ``[``; return it and the rest. The end of the pattern closes a class too."""
-    negated, rest, ranges = rest.startswith(b"^"), rest.removeprefix(b"^"), b""
-    while rest and rest[:1] != b"]":
-        if rest[:1] == b"\\" and len(rest) > 1:
-            ends, rest = rest[1:2], rest[2:]
-        elif len(rest) > 2 and rest[1:2] == b"-":
-            ends, rest = rest[:3:2], rest[3:]
-        else:
-            ends, rest = rest[:1], rest[1:]
-        ranges += b"\\x%02x-\\x%02x" % (min(ends), max(ends))
-    return b"[" + b"^" * negated + ranges + b"]" if ranges else b"." if negated else b"(?!)", rest[1:]
+def glob(pattern: bytes) -> Glob:
+    """Compile a pattern. Raises CommandError."""
+    try:
+        return Glob(pattern)
+    except ValueError as error:
+        raise UnsupportedError(str(error)) from None
 
 
 class Filter(NamedTuple):
     """What a scan returns: names that match *pattern*, of keys of type *type_name*; None: any."""
 
-    pattern: re.Pattern[bytes]
+    pattern: Glob
     type_name: str | None
 
 
@@ -81,6 +46,7 @@ def scan_filter(options: list[bytes], *, typed: bool = False) -> Filter:
     return Filter(glob(pattern), type_name)
 
 
-def scan_members(members: dict[bytes, object], options: list[bytes]) -> list[bytes]:
+def scan_members(value: Value, members: dict[bytes, object], options: list[bytes]) -> list[bytes]:
     """Return the members that HSCAN, SSCAN or ZSCAN find. One page holds a whole collection. Raises CommandError."""
+    value.work += len(value.data or b"")
     return list(filter(scan_filter(options).pattern.fullmatch, members)) if members else []

@@ -10,8 +10,6 @@ from typing import Any
 from dynafast._ext.data.values import CommandError
 from dynafast._ext.wire.resp import Typed
 
-ITEM_SIZE = 16  # bytes that frame an item of a reply
-
 Reply = Any  # None, an integer, bytes, a list of replies, or a ``str``: a status, or an error if it begins with a dash
 Shape = Callable[[Reply, list[bytes], int], Reply]  # (reply that is no error, words of the command, protocol)
 
@@ -33,19 +31,12 @@ def first_error(replies: list[Reply]) -> str | None:
     return next(filter(is_error, replies), None)
 
 
-def from_script(reply: Reply) -> tuple[Reply, int]:
-    """Return the reply in a response to `Run` with its types, and about how many bytes it takes."""
+def from_script(reply: Reply) -> Reply:
+    """Return the reply in a response to `Run` with its types."""
     if isinstance(reply, dict):
         [(mark, inner)] = reply.items()
-        inner, size = from_script(inner)
-        return Typed(mark.encode(), inner), size
-    if not isinstance(reply, list):
-        return reply, ITEM_SIZE + (len(reply) if isinstance(reply, bytes | str) else 0)
-    total = ITEM_SIZE
-    for at, item in enumerate(reply):
-        reply[at], size = from_script(item)
-        total += size
-    return reply, total
+        return Typed(mark.encode(), from_script(inner))
+    return list(map(from_script, reply)) if isinstance(reply, list) else reply
 
 
 def time_reply(now_ms: int) -> list[bytes]:

@@ -1,7 +1,5 @@
 """Commands about the node and about the commands themselves, as tools and client libraries expect them."""
 
-import re
-
 from dynafast._ext.data.values import CommandError
 from dynafast._ext.request.activity import SLOW_LOG_SIZE, SLOW_US
 from dynafast.core.redis.census import ORDINARY
@@ -49,7 +47,7 @@ def config(session: Session, args: Words) -> Reply:
     """Return settings of this node."""
     if len(args) > 20:
         raise CommandError("CONFIG GET takes 20 patterns at most")
-    patterns = [glob(word, re.IGNORECASE) for word in args]
+    patterns = [glob(word.lower()) for word in args]
     settings = ((name.encode(), value.encode()) for name, value in _settings(session).items())
     return {name: value for name, value in settings if any(pattern.fullmatch(name) for pattern in patterns)}
 

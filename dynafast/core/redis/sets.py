@@ -84,7 +84,7 @@ def pop_(value: Value, args: Words) -> Reply:
 def scan(value: Value, args: Words) -> Reply:
     """Return the matching members, all in one page."""
     cursor_of(args[0])
-    return [b"0", scan_members(value.open(SET), args[1:])]
+    return [b"0", scan_members(value, value.open(SET), args[1:])]
 
 
 # ---- several keys
@@ -144,25 +144,25 @@ def difference(sets: list[Members]) -> list[bytes]:
 
 @command("SUNION key [key ...]", -2, READS, kind=Kind.KEYS, shape=as_set)
 def union_of(keys: Words) -> Spread:
-    """Return the union of sets, each read by itself."""
+    """Return the union of sets; several keys only key by key."""
     return combined(keys, (SET,), lambda sets: list({member: None for members in sets for member in members}))
 
 
 @command("SINTER key [key ...]", -2, READS, kind=Kind.KEYS, shape=as_set)
 def intersection_of(keys: Words) -> Spread:
-    """Return the intersection of sets, each read by itself."""
+    """Return the intersection of sets; several keys only key by key."""
     return combined(keys, (SET,), intersection)
 
 
 @command("SDIFF key [key ...]", -2, READS, kind=Kind.KEYS, shape=as_set)
 def difference_of(keys: Words) -> Spread:
-    """Return the difference of sets, each read by itself."""
+    """Return the difference of sets; several keys only key by key."""
     return combined(keys, (SET,), difference)
 
 
 @command("SINTERCARD numkeys key [key ...] [LIMIT count]", -3, READS, kind=Kind.KEYS, keys=COUNTED)
 def intersection_size(args: Words) -> Spread:
-    """Count the members of the intersection of sets, each read by itself."""
+    """Count the members of the intersection of sets; several keys only key by key."""
     keys, options = counted_keys(args)
     limit = limit_of(options)
     return combined(keys, (SET,), lambda sets: len(intersection(sets)[:limit]))

@@ -6,7 +6,7 @@ from dynafast._ext.data import values
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, wrong_type
 from dynafast.core.redis.numbers import float_sum, long_double
 from dynafast.core.redis.replies import Reply, first_error, wrong_arity
-from dynafast.core.redis.table import LWW, READ, WRITE, Kind, Positions, Spread, Words, command
+from dynafast.core.redis.table import INDEPENDENT, LWW, READ, WRITE, Kind, Positions, Spread, Words, command
 from dynafast.limits import VALUE_MAX
 
 EXPIRY = "(EX seconds)|(PX milliseconds)|(EXAT unix-seconds)|(PXAT unix-milliseconds)"
@@ -95,7 +95,7 @@ def increment_float(value: Value, args: Words) -> Reply:
     return total
 
 
-@command("MGET key [key ...]", -2, READ | LWW, kind=Kind.KEYS, each=b"GET")
+@command("MGET key [key ...]", -2, READ | LWW | INDEPENDENT, kind=Kind.KEYS, each=b"GET")
 def get_many(keys: Words) -> Spread:
     """Return several strings, each read by itself."""
 
@@ -108,10 +108,10 @@ def get_many(keys: Words) -> Spread:
 
 @command("MSET key value [key value ...]", -3, WRITE | LWW, kind=Kind.KEYS, keys=PAIRS, each=b"SET")
 def set_many(args: Words) -> Spread:
-    """Write several strings, each by itself."""
+    """Write strings; several keys only key by key."""
     if len(args) % 2:
         raise wrong_arity("mset")
-    operations = [(key, [b"SET", data]) for key, data in zip(args[::2], args[1::2], strict=True)]
+    operations = [(key, [b"SET", data]) for key, data in dict(zip(args[::2], args[1::2], strict=True)).items()]
     return Spread(operations, lambda replies: first_error(replies) or "OK")
 
 

@@ -24,6 +24,7 @@ NO_AUTH = 64  # may be sent before the client has authenticated
 PUBSUB = 128  # the key positions name channels
 PATTERNS = 256  # with `PUBSUB`: they name patterns of channels
 SUBSCRIBED = 512  # may be sent on a RESP2 connection that has subscriptions
+INDEPENDENT = 1024  # treats each of its keys by itself, so it may name several although they are not atomic together
 
 Words = list[bytes]
 _Handler = TypeVar("_Handler", bound=Callable[..., Any])

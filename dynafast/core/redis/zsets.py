@@ -168,7 +168,7 @@ def scan(value: Value, args: Words) -> Reply:
     """Return the matching members and their scores, all in one page."""
     cursor_of(args[0])
     scores = value.open(ZSET)
-    found = scan_members(scores, args[1:])
+    found = scan_members(value, scores, args[1:])
     return [b"0", _with_scores(found, map(scores.get, found))]
 
 
@@ -303,7 +303,7 @@ def _combined_pairs(reply: Reply, words: Words, protocol: int) -> Reply:
 @command(f"ZUNION {COMBINING}", -3, READS, kind=Kind.KEYS, keys=COUNTED, shape=_combined_pairs, union=True)
 @command(f"ZINTER {COMBINING}", -3, READS, kind=Kind.KEYS, keys=COUNTED, shape=_combined_pairs, union=False)
 def merge(args: Words, *, union: bool) -> Spread:
-    """Return the union or the intersection of sorted sets, each read by itself."""
+    """Return the union or the intersection of sorted sets; several keys only key by key."""
     keys, options = counted_keys(args)
 
     def combine(sets: list[Members]) -> Reply:
@@ -326,7 +326,7 @@ def merge(args: Words, *, union: bool) -> Spread:
 
 @command("ZDIFF numkeys key [key ...] [WITHSCORES]", -3, READS, kind=Kind.KEYS, keys=COUNTED, shape=_combined_pairs)
 def difference_of(args: Words) -> Spread:
-    """Return the difference of sorted sets, each read by itself."""
+    """Return the difference of sorted sets; several keys only key by key."""
     keys, options = counted_keys(args)
 
     def combine(sets: list[Members]) -> Reply:
@@ -340,6 +340,6 @@ def difference_of(args: Words) -> Spread:
 
 @command("ZINTERCARD numkeys key [key ...] [LIMIT count]", -3, READS, kind=Kind.KEYS, keys=COUNTED)
 def intersection_size(args: Words) -> Spread:
-    """Count the members of the intersection of sorted sets, each read by itself."""
+    """Count the members of the intersection of sorted sets; several keys only key by key."""
     keys, options = counted_keys(args)
     return combined(keys, (SET, ZSET), lambda sets: len(intersection(sets)[: limit_of(options)]))
