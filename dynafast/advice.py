@@ -1,10 +1,14 @@
-"""What a caller can do about an unavailable read or write, and what that gives up; or about a missing feed."""
+"""What a caller can do about an unavailable read or write, or a missing feed; and commands to paste."""
 
+import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from dynafast.errors import UnavailableError
 from dynafast.protocol import Op
+
+# In zsh, a word that begins with an equals sign names a program.
+_PLAIN_WORD = re.compile(r"[\w@%+:,./-][\w@%+=:,./-]*", re.ASCII)
 
 _RETRY = "Retry when more nodes are up"
 _STALE = "the read may then miss acknowledged writes"
@@ -98,3 +102,25 @@ def without_degrade(text: str) -> str:
 def no_feed(name: str) -> str:
     """Return what to say about a node that runs without the change feed."""
     return f"node {name} keeps no change log: start every node with --feed, for example --feed 24h"
+
+
+class Blank(str):
+    """A word of a command that the user must fill in, such as NAME."""
+
+    __slots__ = ()
+
+
+def command_line(*words: object) -> str:
+    """Return the line that passes exactly these words in bash, zsh and fish. Every command that we print is built here.
+
+    Let it end its message, after a colon, so that no punctuation is pasted with it and no line is broken within it.
+    """
+    return " ".join(word if isinstance(word, Blank) else _quoted(str(word)) for word in words)
+
+
+def _quoted(word: str) -> str:
+    if _PLAIN_WORD.fullmatch(word):
+        return word
+
+    # Unlike in `shlex.quote`, a backslash stands outside the quotes, because fish interprets it within them.
+    return "'" + re.sub(r"['\\]", r"'\\\g<0>'", word) + "'"

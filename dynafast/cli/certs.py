@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from dynafast.access import Level
+from dynafast.advice import Blank, command_line
 from dynafast.cli.addresses import all_addresses
 from dynafast.cli.durations import Duration
 from dynafast.cli.main import CommandGroup
@@ -51,14 +52,15 @@ def certs() -> None:
 
 
 @certs.command()
-@click.argument("folder", metavar="DIR", type=click.Path(path_type=Path))
-def create(folder: Path) -> None:
+@click.argument("directory", metavar="DIR", type=click.Path(path_type=Path))
+def create(directory: Path) -> None:
     """Create the certificate authority (CA) of a new cluster in DIR.
 
     Keep DIR secret and back it up: anyone who has it can issue certificates and tokens.
     """
-    Authority.create(folder)
-    click.echo(f"Created a CA in {folder}. Next: dynafast certs node NAME --from {folder}")
+    Authority.create(directory)
+    issue = command_line("dynafast", "certs", "node", Blank("NAME"), "--from", directory)
+    click.echo(f"Created a CA in {directory}. Next: {issue}")
 
 
 @certs.command()
@@ -99,7 +101,7 @@ def token(name: str, may: str, prefix: str | None, days: float, folder: Path) ->
     gains_rights = authority.token_gains_rights(name, level, prefix)
     click.echo(authority.token(name, level, prefix=prefix, days=days))
     if gains_rights:
-        warn(f"this token has more rights than the last one for {name}: compare them in dynafast certs list")
+        warn(f"this token has more rights than the last one for {name}. Compare them: {_listing(folder)}")
 
 
 @certs.command()
@@ -112,7 +114,7 @@ def revoke(name: str, folder: Path) -> None:
     """
     count = Authority(folder).withdraw(name)
     if not count:
-        raise ConfigError(f"{name!r} has no valid certificate or token: see dynafast certs list")
+        raise ConfigError(f"{name!r} has no valid certificate or token. List them: {_listing(folder)}")
     click.echo(
         f"{count} revoked. Copy {folder / WITHDRAWN} into each node's certificate directory, then send the node SIGHUP."
         " For a node's certificate, also copy it beside each client's authority.crt"
@@ -137,7 +139,7 @@ def rotate(finish: bool, folder: Path) -> None:  # noqa: FBT001
         f"Created a new CA beside the old one. Next, in this order:\n1. {copy}\n"
         "2. Issue a new certificate for each node, and restart the nodes with them, one at a time.\n"
         "3. Issue a new token for each client.\n"
-        f"4. dynafast certs rotate --finish --from {folder}"
+        f"4. {command_line('dynafast', 'certs', 'rotate', '--finish', '--from', folder)}"
     )
 
 
@@ -163,3 +165,7 @@ def _until(row: dict[str, Any]) -> str:
     if row["withdrawn"]:
         return "revoked"
     return "CA retired" if row.get("ca") == RETIRED else f"{row['ends']}{' (old CA)' * (row.get('ca') == OLD)}"
+
+
+def _listing(directory: Path) -> str:
+    return command_line("dynafast", "certs", "list", "--from", directory)

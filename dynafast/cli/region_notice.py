@@ -8,30 +8,30 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from dynafast import Client, DynafastError, RefusedError, UnavailableError
+from dynafast.advice import Blank
 from dynafast.cli.output import warn
+from dynafast.cli.pasting import cluster_command
 from dynafast.hosts import silent_regions
 from dynafast.protocol import all_nodes
 
 LOOK_S = 2.0
 
-_IF_LOST = "If it is permanently lost, remove each of its hosts: dynafast remove <HOST> --accept-loss"
-_LOCAL_BACKUP = f"To save the ordinary keys of this region meanwhile, use dynafast backup <DIR> --local. {_IF_LOST}"
-
-# The commands that need the other regions, each with the remedy.
-_REMEDIES = {
-    **dict.fromkeys(("backup", "export"), _LOCAL_BACKUP),
-    **dict.fromkeys(("restore", "import", "watch", "mirror", "promote", "demote"), _IF_LOST),
-    **dict.fromkeys(("leave", "remove", "weight", "check", "upgrade", "compact"), _IF_LOST),
-}
+# The commands that need the other regions.
+_SAVING = ("backup", "export")
+_NEEDING = (
+    *_SAVING,
+    *("restore", "import", "watch", "mirror", "promote", "demote"),
+    *("leave", "remove", "weight", "check", "upgrade", "compact"),
+)
 
 
 @contextmanager
 def telling_of_regions(client: Client, command: str | None) -> Iterator[None]:
     """Warn once of each outage of a region while *command* runs, and if a node refuses it before the first look."""
-    if command not in _REMEDIES:
+    if command is None or command not in _NEEDING:
         yield
         return
-    notice = _Notice(client, _REMEDIES[command])
+    notice = _Notice(client, _remedy(command))
     threading.Thread(target=notice.watch, name="dynafast-regions", daemon=True).start()
     try:
         yield
@@ -40,6 +40,15 @@ def telling_of_regions(client: Client, command: str | None) -> Iterator[None]:
         raise
     finally:
         notice.ended.set()
+
+
+def _remedy(command: str) -> str:
+    removal = cluster_command("remove", Blank("<HOST>"), "--accept-loss")
+    remedy = f"If it is permanently lost, remove each of its hosts: {removal}"
+    if command in _SAVING:
+        backup = cluster_command("backup", Blank("<DIR>"), "--local")
+        remedy += f"\nTo save the ordinary keys of this region meanwhile: {backup}"
+    return remedy
 
 
 class _Notice:

@@ -23,6 +23,7 @@ import structlog
 import trio
 
 from dynafast.address import Address, parse_address
+from dynafast.advice import command_line
 from dynafast.config import Settings, default_name
 from dynafast.errors import ConfigError, RefusedError
 from dynafast.hosts import worker_index
@@ -100,7 +101,7 @@ def count_workers(settings: Settings, roster: Roster) -> int:
         if count < least:
             raise ConfigError(
                 f"workers must be at least {least}, as many as have data in {roster.folder}, got {count}: "
-                f"the others must leave first, as in dynafast leave {roster.name}-{least - 1}"
+                "the others must leave first, as in: " + command_line("dynafast", "leave", f"{roster.name}-{least - 1}")
             )
     settings.for_worker(count - 1, name=roster.name, host=roster.host)
     addresses = {"listen": node.listen, "resp": node.resp, "redis": node.redis}

@@ -28,6 +28,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from dynafast.access import Level
+from dynafast.advice import command_line
 from dynafast.errors import ConfigError
 from dynafast.files import private
 from dynafast.protocol import is_label
@@ -60,7 +61,8 @@ class Authority:
             key = serialization.load_pem_private_key((folder / SECRET).read_bytes(), password=None)
             self._bundle = read_bundle(folder / AUTHORITY)
         except (OSError, ValueError) as error:
-            remedy = f"name your CA's directory with --from DIR. If you have none, run dynafast certs create {folder}"
+            create = command_line("dynafast", "certs", "create", folder)
+            remedy = f"name your CA's directory with --from DIR. If you have none: {create}"
             raise ConfigError(f"{folder} holds no CA: {remedy}") from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ConfigError(f"{folder / SECRET} is not a key from dynafast certs")

@@ -1,6 +1,7 @@
 """Reports a run: as lines for people, or as one JSON object."""
 
 from dynafast._ext.keys import position_of
+from dynafast.advice import command_line
 from dynafast.protocol import partition_at
 from dynafast.sim.run import Result
 from dynafast.sim.workloads.ranges import label
@@ -10,13 +11,13 @@ HISTORY_LINES = 60  # the last lines of a key's history that a report shows: thi
 
 def replay(result: Result, *, faults: str, bugs: frozenset[str] = frozenset()) -> str:
     """Return the command that repeats a run."""
-    broken = "".join(f" --break {name}" for name in sorted(bugs))
-    flags = "".join(f" --{name}" for name in result.options.workloads)
-    flags += f" --regions {result.options.regions}" if result.options.regions else ""
-    return (
-        f"dynafast sim{flags} --seed {result.seed} --nodes {result.options.nodes} --ops {result.options.ops}"
-        f" --faults {faults}{broken}"
-    )
+    options = result.options
+    words: list[object] = ["dynafast", "sim", *(f"--{name}" for name in options.workloads)]
+    words += ["--regions", options.regions] if options.regions else []
+    words += ["--seed", result.seed, "--nodes", options.nodes, "--ops", options.ops, "--faults", faults]
+    for name in sorted(bugs):
+        words += ["--break", name]
+    return command_line(*words)
 
 
 def last_line(result: Result) -> str:

@@ -1,9 +1,10 @@
 """What ``status`` and the dashboard advise about members that are down."""
 
-import shlex
 from collections.abc import Collection, Iterator, Sequence
 
 from dynafast.address import host_of, is_loopback
+from dynafast.advice import Blank, command_line
+from dynafast.client.secure import SCHEME
 from dynafast.hosts import Member, by_host, silent_regions, worker_index
 from dynafast.protocol import Status
 
@@ -28,7 +29,7 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
     for region in silent:
         yield (
             f"region {region} is not responding. It may only be cut off, and still take writes. Once it is certainly "
-            "lost, remove each of its hosts: dynafast remove <HOST> --accept-loss"
+            f"lost, remove each of its hosts: {_removal(Blank('<HOST>'), _seed(members, ''), access)}"
         )
     for subject, name, dead, options in _outages([one for one in members if (one.get("region") or "") not in silent]):
         seed = _seed(members, dead[0]["host"])
@@ -36,46 +37,57 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
         if all(node["status"] == Status.JOINING for node in dead):
             warning += f" at {dead[0]['address']}, and is still joining. If it runs, check its --listen and --advertise"
         if all(node.get("replaceable", is_one_host) for node in dead):  # earlier releases do not tell
-            options += f" --data <DIR> --listen <HOST:PORT> --join {shlex.quote(seed)}"
-            options += " --certs <CERTS>" if "certs" in access else ""
-            if "trusted-network" in access or not (access or is_loopback(host_of(seed))):
-                options += " --trusted-network"
-            yield f"{warning}. If it is lost: dynafast serve {options}"
+            yield f"{warning}. If it is lost: {_replacement(options, seed, access)}"
         else:
-            options = f"--at {shlex.quote(seed)}" + " --ca <FILE> --token <TOKEN>" * ("certs" in access)
             yield (
                 f"{warning}. It may have the only copy of some writes, so start it if you can. If it is lost, remove "
-                f"it before you add a machine: dynafast remove {name} --accept-loss {options}"
+                f"it before you add a machine: {_removal(name, seed, access)}"
             )
 
 
-def _outages(members: Sequence[Member]) -> Iterator[tuple[str, str, list[Member], str]]:
+def _replacement(options: list[object], seed: str, access: Collection[str]) -> str:
+    words = ["dynafast", "serve", *options, "--data", Blank("<DIR>"), "--listen", Blank("<HOST:PORT>"), "--join", seed]
+    if "certs" in access:
+        words += ["--certs", Blank("<CERTS>")]
+    if "trusted-network" in access or not (access or is_loopback(host_of(seed))):
+        words += ["--trusted-network"]
+    return command_line(*words)
+
+
+def _removal(name: str, seed: str, access: Collection[str]) -> str:
+    words = ["dynafast", "remove", name, "--accept-loss", "--at"]
+    if "certs" in access:
+        return command_line(*words, SCHEME + seed, "--ca", Blank("<FILE>"), "--token", Blank("<TOKEN>"))
+    return command_line(*words, seed)
+
+
+def _outages(members: Sequence[Member]) -> Iterator[tuple[str, str, list[Member], list[object]]]:
     """Yield what to call each outage, its name for ``remove``, its nodes, and the options that would replace them."""
     for host, nodes in by_host(members).items():
         dead = [node for node in nodes if not node["alive"]]
         workers = _workers_count(host, nodes)
         if len(dead) == len(nodes) and (workers is not None or len(nodes) > 1):
-            yield f"host {host}", host, dead, f"--workers {len(nodes)} --replace {host}{_place_options(nodes)}"
+            yield f"host {host}", host, dead, ["--workers", len(nodes), "--replace", host, *_place_options(nodes)]
         else:
-            service = "" if workers is None else f"--workers {workers} "
+            service = [] if workers is None else ["--workers", workers]
             for node in dead:
                 affected = [node] if workers is None else nodes  # the options of a service apply to all its workers
                 name = node["name"]
-                yield name, name, [node], f"{service}--replace {name}{_place_options(affected)}"
+                yield name, name, [node], [*service, "--replace", name, *_place_options(affected)]
 
 
 def _seed(members: Sequence[Member], host: str) -> str:
     """Return the address of a live member, if possible of one that stays and is not on *host*."""
     live = [member for member in members if member["alive"]]
     best = min(live, key=lambda member: (member["host"] == host, member["status"] != Status.UP), default=None)
-    return "<SEED>" if best is None else str(best["address"])
+    return Blank("<SEED>") if best is None else str(best["address"])
 
 
-def _place_options(members: Sequence[Member]) -> str:
+def _place_options(members: Sequence[Member]) -> list[object]:
     """Return the options for the zone and the weight that *members* have in common, unless those are the defaults."""
-    options = ""
+    options: list[object] = []
     for name, default in (("zone", "default"), ("weight", 1)):
         values = {member.get(name, default) for member in members}
         if len(values) == 1 and default not in values:
-            options += f" --{name} {values.pop()}"
+            options += [f"--{name}", values.pop()]
     return options

@@ -64,7 +64,7 @@ def test_a_number_in_its_name_does_not_make_a_node_a_worker(name, host, options)
         ("192.0.2.1:1", ["certs"], True, "--join 192.0.2.1:1 --certs <CERTS>"),
         ("192.0.2.1:1", ["certs", "trusted-network"], True, "--certs <CERTS> --trusted-network"),
         ("192.0.2.1:1", [], False, "dynafast remove n2 --accept-loss --at 192.0.2.1:1"),
-        ("192.0.2.1:1", ["certs"], False, "--at 192.0.2.1:1 --ca <FILE> --token <TOKEN>"),
+        ("192.0.2.1:1", ["certs"], False, "--at tls://192.0.2.1:1 --ca <FILE> --token <TOKEN>"),
     ],
 )
 def test_advice_has_the_options_that_the_cluster_needs(address, access, replaceable, end):

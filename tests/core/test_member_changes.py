@@ -613,7 +613,7 @@ def test_a_name_is_ambiguous_if_nodes_have_come_to_its_host_since_it_left(monkey
     for command, op, fields in (("leave", Op.LEAVE, ()), ("remove", Op.REMOVE, (True,))):
         _, _, code, message, details = ask(cluster, 0, op, "n3", *fields)
         assert (code, details) == ("name-taken", {"name": "n3", "nodes": [name]})
-        assert f"run: dynafast {command} {former}." in message
+        assert f"run: dynafast {command} {former}\n" in message
         assert message.endswith(f"run: dynafast {command} {name}")
         assert ask(cluster, 0, op, former, *fields)[0] == Op.OK
     assert newcomer.node.cluster.own.status is Status.UP

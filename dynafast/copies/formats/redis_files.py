@@ -2,10 +2,11 @@
 
 import gzip
 import re
-import shlex
 import zlib
 from contextlib import suppress
 from pathlib import Path
+
+from dynafast.advice import command_line
 
 PORT = 6390  # in the advice; not Redis's default, which a real server may have
 
@@ -52,7 +53,7 @@ def serving_advice(path: Path) -> str | None:
     first += "Work on a copy, since Redis may rewrite it. " if "AOF" in what else ""
     return (
         f"{str(path)!r} is {what} of Redis, which dynafast imports through a server. {first}Serve it, then import:\n"
-        f"{shlex.join([*command, *options])}\ndynafast import redis://127.0.0.1:{PORT}"
+        f"{command_line(*command, *options)}\n{command_line('dynafast', 'import', f'redis://127.0.0.1:{PORT}')}"
     )
 
 

@@ -12,6 +12,7 @@ the rebuilt machine. Acting on the wrong one would do harm, and so would a succe
 
 from collections.abc import Sequence
 
+from dynafast.advice import command_line
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import RefusedError
@@ -55,10 +56,11 @@ def check_repetition(cluster: ClusterState, name: str, former: Entry, command: s
     namesakes = {entry.id for entry in cluster.membership.entries.values() if entry.name == name}
     on_host = sorted((entry for entry in cluster.members() if entry.host == name), key=lambda entry: entry.name)
     if any(_has_come_after(entry, namesakes) for entry in on_host):
-        for_host = " && ".join(f"dynafast {command} {entry.name}" for entry in on_host)
+        for_node = command_line("dynafast", command, former.id.hex())
+        for_host = " && ".join(command_line("dynafast", command, entry.name) for entry in on_host)
         raise RefusedError(
             f"nothing was changed, because {name} is ambiguous: a node of that name has left or was removed, and other "
-            f"nodes have joined the host {name} since. For the former node, run: dynafast {command} {former.id.hex()}. "
+            f"nodes have joined the host {name} since.\nFor the former node, run: {for_node}\n"
             f"For the host, run: {for_host}",
             {"name": name, "nodes": [entry.name for entry in on_host]},
             code="name-taken",

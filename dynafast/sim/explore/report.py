@@ -1,9 +1,9 @@
 """The result of an exploration, as data for ``--json`` and as lines."""
 
-import shlex
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from dynafast.advice import command_line
 from dynafast.sim import coverage
 from dynafast.sim.explore.oracle import EXCEPTIONS
 from dynafast.sim.explore.search import Example, Tally, shrunk
@@ -51,7 +51,7 @@ def _failure(example: Example, faults: str, bugs: Collection[str]) -> dict[str, 
     else:
         words += ["--faults", faults, "--seed", str(example.seeds.start), "--count", str(len(example.seeds))]
         words += ["--regions", str(regions)] if (regions := example.schedule.setup.regions) else []
-    return {"seed": example.seeds[-1], "detail": (small or example).finding.detail, "replay": shlex.join(words)}
+    return {"seed": example.seeds[-1], "detail": (small or example).finding.detail, "replay": command_line(*words)}
 
 
 def lines(result: dict[str, Any]) -> Iterator[str]:
