@@ -75,6 +75,8 @@ def test_unicode_encodings_are_detected(text: str, mark: str, encoding: str) -> 
 @pytest.mark.parametrize("text", [CSV, JSONL], ids=["csv", "jsonl"])
 def test_other_encodings_must_be_named(text: str) -> None:
     assert read(text.encode("cp1252"), encoding="cp1252") == (STORED, [])
+    with pytest.raises(ConfigError, match="mark of UTF-8: leave out --encoding"):
+        read(text.encode("utf-8-sig"), encoding="cp1252")
     valid = (text + "\n" * 50_000).encode()
     with pytest.raises(BadRequestError, match=rf"line {valid.count(10) + 1}: .*UTF-8.*--encoding"):
         read(valid + text.encode("cp1252").splitlines()[-2])

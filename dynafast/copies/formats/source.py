@@ -48,7 +48,7 @@ class SourceFile:
         is_export: whether it is an export in the binary format.
 
     Raises:
-        ConfigError: the file is of a known type that cannot be imported.
+        ConfigError: the file is of a known type that cannot be imported, or contradicts *encoding*.
     """
 
     def __init__(self, file: BinaryIO, path: Path, encoding: str | None = None) -> None:
@@ -63,6 +63,8 @@ class SourceFile:
             if not self.is_export and re.match(pattern, self._head, re.DOTALL):
                 raise ConfigError(f"{str(path)!r} is {what}")
         self._encoding = encoding or json.detect_encoding(self._head)
+        if self._head.startswith(codecs.BOM_UTF8) and self._encoding != "utf-8-sig":
+            raise ConfigError(f"{str(path)!r} begins with the byte order mark of UTF-8: leave out --encoding")
 
     def head(self) -> str:
         """Return the beginning of the text."""
