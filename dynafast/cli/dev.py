@@ -1,5 +1,6 @@
 """``dynafast dev``: runs a local cluster in the foreground. Its subcommands disturb that cluster from another shell."""
 
+import os
 import signal
 import time
 from contextlib import suppress
@@ -13,7 +14,6 @@ from dynafast.cli.addresses import at_option, check_nodes
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import note, warn
 from dynafast.config import OPTIONS
-from dynafast.paths import with_home
 from dynafast.testing.dev import DevCluster, Ports
 from dynafast.testing.processes import ClusterError
 from dynafast.testing.remote import request, serve
@@ -70,7 +70,8 @@ def dev(
     began = time.monotonic()
     names = [] if regions is None else OPTIONS["regions"].parse("--regions", regions).split(",")
     options = ["--redis-key-by-key"] if redis_key_by_key else []
-    cluster = DevCluster(nodes, names, data and with_home(data), Ports() if free_ports else USUAL_PORTS, options)
+    data = data and Path(os.path.expanduser(data))
+    cluster = DevCluster(nodes, names, data, Ports() if free_ports else USUAL_PORTS, options)
     _interrupt_on_signals()
     with suppress(KeyboardInterrupt), cluster:
         for port in cluster.taken_ports:

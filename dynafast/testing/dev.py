@@ -14,6 +14,7 @@ from dynafast.address import parse_address
 from dynafast.children import python_command
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError
+from dynafast.files import private
 from dynafast.testing.cluster import Cluster
 from dynafast.testing.ports import HOST, Claims
 from dynafast.testing.processes import ClusterError, Gateway, Node, Server
@@ -282,7 +283,8 @@ def _index(node: Node) -> int:
 
 def _save_shape(data: Path, shape: Shape) -> None:
     unfinished = data / f"{SHAPE_FILE}.new"
-    unfinished.write_text(json.dumps(shape._asdict()) + "\n")
+    with open(unfinished, "w", opener=private) as file:
+        file.write(json.dumps(shape._asdict()) + "\n")
     unfinished.replace(data / SHAPE_FILE)
 
 
