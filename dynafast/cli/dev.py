@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from dynafast.address import DEFAULT_ADDRESS, parse_address
+from dynafast.advice import command_line
 from dynafast.cli import web
 from dynafast.cli.addresses import at_option, check_nodes
 from dynafast.cli.main import CommandGroup
@@ -105,13 +106,11 @@ def _describe(cluster: DevCluster, *, is_kept: bool) -> None:
     for name, text in rows:
         click.echo(f"{name:<10} {text}".rstrip())
     victim = cluster.nodes[:2][-1].name
-    click.echo("\nIn another shell:")
-    remark = f"  # optional while {first.name} is up" if first.address == str(DEFAULT_ADDRESS) else ""
-    click.echo(f"  export DYNAFAST_AT={','.join(cluster.local_addresses)}{remark}")
-    click.echo("  dynafast put cart milk")
-    click.echo(f"  dynafast dev kill {victim}    # or: dynafast dev freeze {victim}")
-    click.echo("  dynafast get cart")
-    click.echo(f"  dynafast dev start {victim}\n")
+    click.echo("\nIn another shell, where freeze can take the place of kill:")
+    click.echo(f"  {command_line('export', 'DYNAFAST_AT=' + ','.join(cluster.local_addresses))}")
+    for words in (("put", "cart", "milk"), ("dev", "kill", victim), ("get", "cart"), ("dev", "start", victim)):
+        click.echo(f"  {command_line('dynafast', *words)}")
+    click.echo("")
 
 
 _names = click.argument("names", metavar="NODE|REGION...", nargs=-1, required=True)

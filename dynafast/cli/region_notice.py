@@ -47,7 +47,7 @@ def _remedy(command: str) -> str:
     remedy = f"If it is permanently lost, remove each of its hosts: {removal}"
     if command in _SAVING:
         backup = cluster_command("backup", Blank("<DIR>"), "--local")
-        remedy += f"\nTo save the ordinary keys of this region meanwhile: {backup}"
+        return f"To save the ordinary keys of this region meanwhile: {backup}\n{remedy}"
     return remedy
 
 

@@ -6,6 +6,7 @@ for `items` when the user does. A *stored key* is one of any kind, under the nam
 
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -20,6 +21,8 @@ from dynafast.client.results import AtomicValue, GetResult, Version
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, TooLargeError, UnavailableError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, Op, database_prefix
+from dynafast.tokens import claim
+from dynafast.web.access import token_of
 from dynafast.web.queries import BYTES, parameters
 from dynafast.web.replicas import copy_of, fingerprint, verdict
 from dynafast.web.responses import problem
@@ -43,12 +46,14 @@ async def places(request: Request) -> Response:
     now_s = _now_s(view)
     found = [_described(key, None, await view.place(key, state), state, now_s)]
 
+    # Nodes let a token with a prefix read an atomic key, but not inspect its replicas.
+    may_inspect = not claim(token_of(request), "prefix")
+
     async def add(database: int, stored: bytes) -> None:
-        try:
-            place = await view.place(stored, state)
-        except DynafastError:
-            # For example, a token with a prefix may read an atomic key, but not inspect its replicas.
-            place = None
+        place = None
+        if may_inspect:
+            with suppress(DynafastError):
+                place = await view.place(stored, state)
         found.append(_described(stored, database, place, state, now_s))
 
     async with anyio.create_task_group() as tasks:

@@ -8,7 +8,9 @@ import pytest
 import redis
 from playwright.sync_api import expect
 
+from dynafast.access import Level
 from dynafast.address import parse_address
+from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
 from tests.web.conftest import web_of, web_process
 
@@ -18,9 +20,9 @@ expect.set_options(timeout=30_000)
 
 
 @contextmanager
-def opened(browser, url):
+def opened(browser, url, **options):
     """Open the page. A failure of its scripts fails the test."""
-    with closing(browser.new_context(viewport={"width": 1280, "height": 800})) as context:
+    with closing(browser.new_context(viewport={"width": 1280, "height": 800}, **options)) as context:
         tab = context.new_page()
         problems = []
         tab.on("pageerror", lambda error: problems.append(str(error)))
@@ -43,7 +45,7 @@ def find(tab, key):
 
 def await_polls(tab, count):
     for _ in range(count):
-        tab.wait_for_event("response", lambda response: "/key?" in response.url)
+        tab.wait_for_event("response", lambda response: "/cluster?" in response.url)
 
 
 def redis_of(cluster, database=0):
@@ -73,6 +75,22 @@ def test_an_open_lookup_adds_no_hot_keys_and_no_errors(cluster, tab):
     assert load_of(cluster) == before
     expect(tab.locator("#hot-note")).to_contain_text("None")
     expect(tab.locator("#errors")).to_contain_text("none")
+
+
+def test_nor_does_it_with_a_token_for_a_prefix(browser):
+    with Cluster(1, partitions=8, keys=True) as cluster, cluster.client() as client:
+        client.atomic.put("own", "v")
+        login = {"username": "", "password": cluster.authority.token("app", Level.READ, prefix="own")}
+        with (
+            web_of(f"tls://{cluster.addresses[0]}", options=["--ca", cluster.authority.folder / AUTHORITY]) as url,
+            opened(browser, url, http_credentials=login) as tab,
+        ):
+            for key, title in (("own", "Atomic value"), ("foreign", "another prefix")):
+                find(tab, key)
+                expect(tab.locator("#found h3")).to_contain_text(title)
+                before = load_of(cluster)
+                await_polls(tab, 3)
+                assert load_of(cluster) == before
 
 
 def test_replicas_of_a_value_that_has_just_expired_are_equal(cluster, tab):
@@ -128,7 +146,7 @@ def test_an_outage_from_two_nodes_to_all(browser):
             expect(tab.locator("#found .replicas .down")).to_have_count(2)
             await_polls(tab, 1)
             before = load_of(cluster)
-            await_polls(tab, 2)
+            await_polls(tab, 3)
             assert load_of(cluster) == before
 
             eu[2].kill()

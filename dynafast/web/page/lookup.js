@@ -18,6 +18,7 @@ export class Lookup {
     this.key = key;
     this.query = new URLSearchParams({ key });
     this.places = null;
+    this.refusal = null;
     this.items = null;
     this.reads = new Map(); // query of a stored key -> its versions or a failure, and its fingerprint at that time
   }
@@ -38,7 +39,8 @@ export class Lookup {
   }
 
   async #refresh() {
-    const places = await ask(`key?${this.query}`);
+    const places = this.refusal ?? (await ask(`key?${this.query}`));
+    if (places.failure?.refused) this.refusal = places;
     if (!places.failure) {
       const changed = places.keys.filter(({ query, fingerprint }) => this.reads.get(query)?.fingerprint !== fingerprint);
       await Promise.all([...changed.map((entry) => this.#read(entry)), this.items ?? this.#readItems(places.now)]);
