@@ -658,10 +658,9 @@ class Client(Lifecycle):
     # ---- the members
 
     def upgrade(self) -> bool:
-        """Switch the cluster to the new data format; return False if it has switched already.
+        """Check that all members are up, and run this release. This is the last step of a rolling upgrade.
 
-        Afterwards no node can go back to an earlier release. Raises `RefusedError` if a member is down or runs an
-        earlier release, or, with the code ``conflict`` and the detail ``keys``, if keys begin with the reserved prefix.
+        It changes nothing, and so returns False. Raises `RefusedError` if a member is down or runs an earlier release.
         """
         return self._run(lambda call: call.upgrade())
 

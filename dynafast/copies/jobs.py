@@ -76,7 +76,9 @@ def target_core() -> Job[Core]:
     """Return the state of the target's client, with the cluster's time and id, the token and the random source."""
 
     def begin(call: Call) -> CallSteps[Core]:
-        yield from ()
+        # The client learns the cluster's time and id from its first response.
+        if not call._core.time:
+            yield from call.status()
         return call._core
 
     return of_target(begin)

@@ -23,7 +23,7 @@ _T = TypeVar("_T")
 
 
 def new_context() -> Job[Context]:
-    """Return the context for operations on the target. A node must have responded to its client."""
+    """Return the context for operations on the target."""
     core = yield from target_core()
     return Context(lambda: to_seconds(core.time), core.clock, core.random)
 

@@ -15,13 +15,13 @@ from dynafast.copies.operations import new_context
 from dynafast.copies.pipeline import Meter, OnProgress, Progress
 from dynafast.copies.results import TableOutcome
 from dynafast.copies.table_files import TableSource
-from dynafast.copies.tables import Loader, check_format, live_definition
+from dynafast.copies.tables import Loader, live_definition
 from dynafast.dynamodb.restore import Mode, Refused, Restore
 from dynafast.dynamodb.saved import SavedTable, SavedTables
 from dynafast.dynamodb.steps import Operation
 from dynafast.errors import ExportFileError
 
-__all__ = ["Choice", "check_format", "count_exported", "load_exported", "load_files"]
+__all__ = ["Choice", "count_exported", "load_exported", "load_files"]
 
 
 class Choice(NamedTuple):
@@ -89,7 +89,6 @@ def load_files(
     asked: TableFiles, rate: float | None, progress: OnProgress, doubts: Doubts, *, dry_run: bool = False
 ) -> Job[list[TableOutcome]]:
     """Check files. Unless it is a *dry_run*, write their items to a table, which is created if it is described."""
-    yield from check_format()
     files = TableSource(asked, (yield from live_definition(asked.name)), doubts)
     total = files.check(lambda count: progress(Progress("check", count, files.fraction_read())))
     if dry_run:

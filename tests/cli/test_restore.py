@@ -271,16 +271,6 @@ def test_without_the_feed_every_backup_is_full(run, source, target, tmp_path):
     assert_fenced(source.client, b"plain/fenced", 9)
 
 
-def test_nodes_without_the_feeds_read_are_backed_up_by_a_scan(run, source, target, history, tmp_path, monkeypatch):
-    def refuse(*_, **__):
-        raise RefusedError("a node runs a release without the change feed", code="no-feed")
-
-    monkeypatch.setattr(Call, "feed_request", refuse)
-    assert run("backup", str(tmp_path), "--at", source.at).status == 0
-    assert run("restore", str(tmp_path), "--exact", "--at", target.at).status == 0
-    assert contents(target) == contents(source)
-
-
 def test_a_cluster_is_rolled_back_and_its_increments_continue(run, source, tmp_path):
     client, at = source.client, ("--prefix", "undo", "--at", source.at)
     names = client.atomic.sorted_map(b"")  # where the catalog of tables is too

@@ -13,7 +13,7 @@ from dynafast.copies.jobs import Job
 from dynafast.copies.operations import new_context, perform
 from dynafast.copies.pipeline import Meter
 from dynafast.copies.results import TableOutcome
-from dynafast.copies.tables import Loader, check_format
+from dynafast.copies.tables import Loader
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.requests import tables
 from dynafast.dynamodb.restore import Mode, Refused, Restore
@@ -46,8 +46,6 @@ class Tables:
         covered, self._exact = list(filter(self._covers, saved)), exact
         self._orphans = [name for name in covered if only is None and self._saved.tables[name].is_orphan]
         self._names = {name: new_name or name for name in covered if name not in self._orphans}
-        if self._names:
-            yield from check_format()
         for old, new in self._names.items():
             yield from _check_table(self._saved.tables[old], new, overwrite=overwrite)
         records = (yield from perform(catalog.records(prefix))) if exact and only is None else {}

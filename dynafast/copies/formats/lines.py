@@ -5,8 +5,7 @@ A line of an export is a JSON object with ``key``, ``value``, the id of the ``cl
 values has a list ``values`` of objects with ``value`` and ``expires``, the oldest first. An atomic key may have a
 ``fence``.
 
-An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``. An earlier release therefore
-refuses the line, where it would otherwise overwrite the key's own value.
+An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``.
 
 The first line of an export has the field `BEGINS`, and the last one has `ENDS`, with the number of lines. These are not
 lines of their own, because programs expect a key or an item in every line. Exports before 0.6.0 have these fields only

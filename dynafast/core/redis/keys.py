@@ -63,7 +63,6 @@ def persist(value: Value, _args: Words) -> Reply:
 # ---- internal operations
 
 compiled("DEL key", 2, WRITE, internal=True)(values.delete_one)
-compiled("UNLINK key", 2, WRITE, internal=True)(values.delete_one)  # nodes of earlier releases send it
 compiled("EXISTS key", 2, READ, internal=True)(values.exists_one)
 
 

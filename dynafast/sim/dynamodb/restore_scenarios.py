@@ -11,7 +11,6 @@ from dynafast.copies import promotion
 from dynafast.copies.jobs import Job
 from dynafast.copies.operations import new_context, perform
 from dynafast.copies.pipeline import Meter
-from dynafast.copies.tables import check_format
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.items import locks, queries, storage
@@ -166,7 +165,6 @@ def _run(site: Simulation, job: Job[Any]) -> Any:
 
 def _do(site: Simulation, request: Callable[[Context], Operation[Any]]) -> Any:
     def job() -> Job[Any]:
-        yield from check_format()  # this also tells the client the time
         return (yield from perform(request((yield from new_context()))))
 
     return _run(site, job())
