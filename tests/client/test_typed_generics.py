@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Generic, NamedTuple, NewType, TypeVar
+from typing import ClassVar, Generic, NamedTuple, NewType, TypeVar
 
 import pydantic
 import pytest
@@ -49,6 +49,12 @@ class Chain(Generic[T]):
     rest: "Chain[T] | None" = None
 
 
+@dataclass
+class Logged:
+    log: "ClassVar[OnlyForTypeCheckers]"  # noqa: F821
+    line: "Line"
+
+
 class Page(pydantic.BaseModel, Generic[T]):
     rows: list[T]
 
@@ -81,6 +87,7 @@ WITHOUT_PYDANTIC = [
     (Box[Line | Coupon], Box(SALE)),
     (Crate[Line | Coupon], Crate([TEA, SALE], SALE)),
     (Chain[Line | Coupon], Chain(SALE, Chain(TEA))),
+    (Logged, Logged(TEA)),
     (Many[Entry], [SALE, TEA]),
     (Either[Coupon], SALE),
 ]
@@ -131,3 +138,5 @@ def test_a_type_statement_may_contain_itself():
     names = {"Line": Line, "Coupon": Coupon}
     exec("type Nest[T] = T | Coupon | list[Nest[T]]", names)
     assert updated(names["Nest"][Line], [TEA, [SALE]]) == [TEA, [SALE]]
+    exec("type Json = dict[str, Json] | list[Json] | int", names)
+    assert updated(names["Json"], {"a": [1]}) == {"a": [1]}

@@ -50,7 +50,8 @@ def reader(kind: Any, *, lenient: bool = False) -> Reader:
         return partial(_read_pydantic, kind)
     try:
         decoder = msgspec.json.Decoder(kind, dec_hook=lambda of, part: _read_pydantic(of, dump(part)))
-    except TypeError:
+    # msgspec also fails at a name that only type checkers know, and at an alias that contains itself.
+    except (TypeError, NameError, RecursionError):
         if (composed := _composed_reader(kind, lenient=lenient)) is not None:
             return composed
         if _adapter(kind) is None:

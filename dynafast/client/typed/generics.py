@@ -1,7 +1,7 @@
 """Puts the arguments of a generic type in the place of its type variables."""
 
+import sys
 from functools import lru_cache
-from inspect import get_annotations
 from types import UnionType
 from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -21,10 +21,19 @@ def alias_value(kind: Any) -> Any:
 
 
 def field_type(kind: Any, name: str) -> Any:
-    """Return the type of a field of a class, such as ``Box[int]``, with the arguments of that class or of its bases."""
+    """Return the type of a field of a dataclass, such as ``Box[int]``, with the arguments of it or of its bases."""
     origin = get_origin(kind) or kind
-    owner = next(base for base in origin.__mro__ if name in get_annotations(base))
-    return _substituted(get_type_hints(origin, include_extras=True)[name], _arguments_of(kind, owner))
+    field = origin.__dataclass_fields__[name]
+    owner = next(base for base in origin.__mro__[::-1] if getattr(base, "__dataclass_fields__", {}).get(name) is field)
+    return _substituted(_evaluated(field.type, owner), _arguments_of(kind, owner))
+
+
+def _evaluated(annotation: Any, owner: type) -> Any:
+    """Resolve the names in one annotation of a class. Its others may have names that only type checkers know."""
+    parameters = {parameter.__name__: parameter for parameter in getattr(owner, "__type_params__", ())}
+    names = {**vars(owner), **getattr(sys.modules.get(owner.__module__), "__dict__", {}), **parameters}
+    holder = type(owner.__name__, (), {"__annotations__": {"field": annotation}})
+    return get_type_hints(holder, {}, names, include_extras=True)["field"]
 
 
 def _arguments_of(kind: Any, base: type) -> dict[Any, Any]:
