@@ -18,6 +18,7 @@ from dynafast.web.responses import problem, streamed
 from dynafast.wording import parse_duration
 
 CONTEXT = "Dynafast-Context"  # of a read, for the write that is to replace what was read
+_TOKEN = re.compile(r"[0-9]{1,19}")
 _ETAG = re.compile(r'(?:W/)?"([0-9]{1,19})"')
 _VALUE_HEADERS = {"Cache-Control": "no-store", "Content-Type": "application/octet-stream"}  # never shown as a page
 
@@ -58,13 +59,18 @@ async def atomic(request: Request) -> Response:
             raise BadRequestError("If-None-Match of a PUT must be *: write only if there is no value")
         value = await _body(request)
         version = await client.atomic.put(
-            name, value, if_version=_version(match), if_absent=none_match == "*", ttl=_ttl(request)
+            name,
+            value,
+            if_version=_version(match),
+            if_absent=none_match == "*",
+            fence=_fence(request),
+            ttl=_ttl(request),
         )
         return Response(status_code=204, headers=_etag(version))
     if request.method == "DELETE":
         if none_match is not None:
             raise BadRequestError("the condition of a DELETE must be If-Match")
-        gone = await client.atomic.delete(name, if_version=_version(match))
+        gone = await client.atomic.delete(name, if_version=_version(match), fence=_fence(request))
         return Response(status_code=204) if gone else problem("not-found", "the key has no value")
     found = await client.atomic.get(name)
     if found.value is None:
@@ -128,6 +134,13 @@ def _ttl(request: Request) -> float | None:
     if not 0 < seconds < math.inf:
         raise BadRequestError(f"ttl must be a number of seconds above 0, or a duration such as 30m, got {text!r:.40}")
     return seconds
+
+
+def _fence(request: Request) -> int | None:
+    text = parameters(request).get("fence")
+    if text is not None and not _TOKEN.fullmatch(text):
+        raise BadRequestError(f"fence must be a fencing token, which is a whole number, got {text!r:.40}")
+    return None if text is None else int(text)
 
 
 def _context(request: Request) -> bytes | None:

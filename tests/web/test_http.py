@@ -86,6 +86,15 @@ def test_a_context_replaces_what_was_read_and_several_versions_are_shown_as_such
     assert http.get("/keys/cart").content == b"one"  # without a context, a PUT replaces whatever is there
 
 
+def test_a_write_with_a_lower_fence_is_refused(http: httpx.Client) -> None:
+    assert http.put("/atomic/fenced?fence=2", content=b"1").status_code == 204
+    for method in ("PUT", "DELETE"):
+        refused = http.request(method, "/atomic/fenced?fence=1")
+        assert (refused.status_code, refused.json()["error"]["code"]) == (412, "fenced")
+    assert http.delete("/atomic/fenced?fence=x").status_code == 400
+    assert http.get("/atomic/fenced").content == b"1"
+
+
 def test_conditions_on_an_atomic_key_hold(http: httpx.Client) -> None:
     first = http.put("/atomic/job", content=b"1", headers={"If-None-Match": "*"})
     assert first.status_code == 204
