@@ -50,8 +50,12 @@ class Server:
         self._process: subprocess.Popen[bytes] | None = None
 
     def _command(self) -> list[str]:
-        """Return the command line, without ``--listen`` and the options."""
+        """Return the command line, up to its options."""
         raise NotImplementedError
+
+    def _own_options(self) -> list[str]:
+        """Return the options that the server has unless `options` give them other values."""
+        return ["--listen", self.address or f"127.0.0.1:{self._first_port}"]
 
     def _hear(self, words: list[str]) -> None:
         """Take the address from the line that says "ready"."""
@@ -95,9 +99,10 @@ class Server:
             raise ClusterError(f"{self.name} is already running")
         self._reap()
         self.folder.mkdir(parents=True, exist_ok=True)
+        command = [*self._command(), *without_overridden([*self._own_options(), *self.options])]
         with self._log_path.open("ab") as log, signals_delayed():
             self._process = subprocess.Popen(  # noqa: S603 - the command of dynafast
-                [*self._command(), "--listen", self.address or f"127.0.0.1:{self._first_port}", *self.options],
+                command,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,
@@ -223,7 +228,10 @@ class Node(Server):
         shutil.rmtree(self.folder / "data", ignore_errors=True)
 
     def _command(self) -> list[str]:
-        return [*self.command, "--data", str(self.folder / "data"), "--name", self.name]
+        return list(self.command)
+
+    def _own_options(self) -> list[str]:
+        return ["--data", str(self.folder / "data"), "--name", self.name, *super()._own_options()]
 
     def _hear(self, words: list[str]) -> None:
         self.address = words[2]
@@ -264,3 +272,20 @@ class Gateway(Server):
         self.endpoint = self.boto3_options["endpoint_url"] = self.environment["AWS_ENDPOINT_URL_DYNAMODB"] = words[1]
         self.environment["AWS_ENDPOINT_URL_DYNAMODB_STREAMS"] = self.endpoint
         self.address = self.endpoint.partition("://")[2]
+
+
+def without_overridden(words: Sequence[str]) -> list[str]:
+    """Return arguments with only the last value of each option, so that a test's options win over our own.
+
+    The command itself refuses two values, unless it can use both.
+    """
+    groups: list[list[str]] = []
+    for word in map(str, words):
+        if word.startswith("--") or not groups:
+            groups.append([])
+        groups[-1].append(word)
+    kept: dict[object, list[str]] = {}
+    for index, group in enumerate(groups):
+        name = group[0].partition("=")[0]
+        kept[index if name in ("--at", "--join") else name] = group
+    return [word for group in kept.values() for word in group]

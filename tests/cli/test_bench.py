@@ -13,6 +13,7 @@ import pytest
 from dynafast.access import Level
 from dynafast.load.workload import WORKLOADS
 from dynafast.testing import Cluster
+from dynafast.testing.processes import without_overridden
 from tests.client.server import wait_until
 
 LIGHT = ("--records=30", "--rate=200", "--seconds=0.5", "--warmup=0", "--connections=1", "--timeout=20")
@@ -30,6 +31,12 @@ def client(cluster):
     with cluster.client(timeout=30) as client:
         client.put(REAL, "real")
         yield client
+
+
+@pytest.fixture
+def run(run):
+    """A test's own options win over `LIGHT`."""
+    return lambda *words: run(*without_overridden(words))
 
 
 @pytest.fixture
@@ -52,7 +59,7 @@ def records(client):
 @contextmanager
 def measuring(client, *words):
     """Run the command, and yield its process once the load has changed something."""
-    command = [sys.executable, "-m", "dynafast", *words]
+    command = [sys.executable, "-m", "dynafast", *without_overridden(words)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert any("Keys begin with shop/" in line for line in process.stderr)

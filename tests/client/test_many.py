@@ -12,6 +12,7 @@ from dynafast import AsyncClient, BadRequestError, BulkError, Client, lww
 from dynafast._ext.client.caller import Caller
 from dynafast.client.calls import Call, batches
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 from tests.cluster.command import run
 
 
@@ -199,8 +200,8 @@ def test_bulk_deletes_work_with_one_replica_if_r_allows_it(cluster: Cluster) -> 
         try:
             for node in cluster.nodes[1:]:
                 node.kill()
-            assert list(keys.delete_many(names, w=1)) == names  # r is not derived from w
-            assert list(keys.delete_many(names, r=1, pr=2, w=1)) == names
+            assert list(failures_of(keys.delete_many, names, w=1)) == names  # r is not derived from w
+            assert list(failures_of(keys.delete_many, names, r=1, pr=2, w=1)) == names
             assert keys.delete_many(names, r=1, pr=1, w=1) == items.delete_many(names, r=1, pr=1, w=1) == {}
             assert items.delete_range(r=1, pr=1, w=1) == 1
             assert run(cluster, "delete", "--prefix", "lone/", "--yes", "--r", "1", "--w", "1").stdout == "deleted 1\n"

@@ -230,3 +230,8 @@ def test_cluster_is_started_from_any_thread(monkeypatch: pytest.MonkeyPatch, fol
     thread.start()
     thread.join()
     assert [error.split(" before")[0] for error in errors] == ["n1 exited with status 1"]
+
+
+def test_the_options_of_a_test_win_over_those_of_the_cluster() -> None:
+    with Cluster(1, partitions=8, options=["--durability=interval"]) as cluster, cluster.client() as client:
+        assert client.status(config=True)["config"]["durability"]["value"] == "interval"
