@@ -15,6 +15,8 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
+from dynafast.terminal import escaping, unescaped
+
 QUEUE_MAX = 1024 * 1024  # bytes. Beyond that the oldest lines are lost, since the last ones explain a crash
 WAIT_S = 0.01  # the longest that a caller waits for its line
 WAIT_SHARE = 0.01
@@ -125,15 +127,19 @@ def queue_stderr() -> None:
 
     stdout follows if it is the same file, as under systemd. Streams that the program has replaced stay as they are.
     """
-    if sys.stderr is not sys.__stderr__ or sys.stderr is None:
+    if unescaped(sys.stderr) is not sys.__stderr__ or sys.stderr is None:
         return
     queue = LogQueue(sys.stderr.fileno())
     stream = io.TextIOWrapper(queue, sys.stderr.encoding, "backslashreplace", line_buffering=True)  # type: ignore[type-var]
     with suppress(OSError):
-        if sys.stdout is sys.__stdout__ and sys.stdout is not None and os.path.sameopenfile(1, queue.fileno()):
+        if (
+            unescaped(sys.stdout) is sys.__stdout__
+            and sys.stdout is not None
+            and os.path.sameopenfile(1, queue.fileno())
+        ):
             sys.stdout.flush()
-            sys.stdout = stream
-    sys.stderr = stream
+            sys.stdout = escaping(stream)
+    sys.stderr = escaping(stream)
 
     @atexit.register
     def finish() -> None:

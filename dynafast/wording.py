@@ -69,7 +69,7 @@ def waits_text(waits: Sequence[tuple[str, Sequence[str], int]], error: str | Non
 def key_text(key: bytes) -> str:
     r"""Return a key as text that is safe on a terminal. Backslashes and all that is not printable become ``\xNN``."""
     return "".join(
-        letter if letter.isprintable() and letter != "\\" else _escaped(letter)
+        letter if letter.isprintable() and letter != "\\" else letter_text(letter)
         for letter in key.decode(errors="surrogateescape")
     )
 
@@ -84,8 +84,11 @@ def key_label(kind: str, key: bytes) -> str:
     return {JANITOR_KEY: "gateway janitor", b"": "list of tables"}.get(key, text)
 
 
-def _escaped(letter: str) -> str:
-    return "".join(f"\\x{byte:02x}" for byte in letter.encode(errors="surrogateescape"))
+def letter_text(letter: str) -> str:
+    r"""Return the bytes of a character as ``\xNN``."""
+    # Python stands these surrogates in for bytes that are not UTF-8. JSON can bring any others.
+    errors = "surrogateescape" if "\udc80" <= letter <= "\udcff" else "surrogatepass"
+    return "".join(f"\\x{byte:02x}" for byte in letter.encode(errors=errors))
 
 
 def availability_lines(available: Mapping[str, Mapping[str, int]], partitions: int) -> list[str]:

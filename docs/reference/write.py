@@ -25,9 +25,11 @@ from dynafast.sim.probes import PROBES
 from dynafast.testing import Cluster, Gateway, LoadResult, Node, run_load, run_load_async
 
 FOLDER = Path(__file__).parent
-REPEATED_AT = """If you repeat `--at`, the last one decides which cluster is meant, so that you can override the address
+REPEATED_AT = """An option that is not called repeatable is refused if it is given different values.
+
+If you repeat `--at`, the last one decides which cluster is meant, so that you can override the address
 that a script passes. Earlier addresses are used only if they belong to that cluster. If the last node is down, an
-earlier one must list it as a present or former member. Otherwise a command that changes anything refuses to run.
+earlier one must list it as a present or former member. Otherwise the command refuses to run.
 The servers `web` and `dynamodb` treat all their addresses as one list.
 
 """

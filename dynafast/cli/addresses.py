@@ -26,13 +26,6 @@ def all_addresses(ctx: click.Context, param: click.Parameter, texts: Sequence[st
     return tuple(dict.fromkeys(address for text in texts for address in split_addresses(text)))
 
 
-def last_address(_ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> str | None:
-    """Return the last value of an option that can use only one address, and warn of any others."""
-    if len(set(texts)) > 1:
-        warn(f"{param.opts[0]} takes one address, so only the last one is used")
-    return texts[-1] if texts else None
-
-
 def nodes_option(name: str, cluster: str, **settings: Any) -> Callable[[Function], Function]:
     """Return an option that names nodes of a cluster. The command must pass them to `check_nodes`."""
     variable = f"DYNAFAST_{name.upper()}"

@@ -46,8 +46,6 @@ def choose_nodes(
     last: Sequence[str],
     connect: Callable[[str], Client],
     timeout: float,
-    *,
-    read_only: bool,
 ) -> list[str]:
     """Return the addresses to use, beginning with those that respond. Warn of the others.
 
@@ -57,7 +55,6 @@ def choose_nodes(
         last: those in its last value.
         connect: returns a client of one address.
         timeout: how long to wait for a response, in seconds.
-        read_only: whether the command changes nothing, so that it may fall back on any cluster that responds.
 
     Raises:
         NotReachedError: *last* is down, and no cluster lists it as a present or former member.
@@ -72,10 +69,7 @@ def choose_nodes(
         clusters = {found.cluster for found in up.values() if found.was_named}
     if not clusters:
         doubt = f"the last {option}, {','.join(last)}, does not respond, and is no member according to {','.join(up)}"
-        if not read_only:
-            raise NotReachedError(f"{doubt}. Nothing was changed. For nodes of one cluster, use commas in one {option}")
-        warn(f"{doubt}: the result may be from another cluster")
-        return list(up)
+        raise NotReachedError(f"{doubt}. Nothing was done. For nodes of one cluster, use commas in one {option}")
     chosen = []
     for address, found in responses.items():
         if isinstance(found, DynafastError):

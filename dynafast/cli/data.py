@@ -38,8 +38,8 @@ from dynafast.cli.options import (
 )
 from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_text, screen_width
 from dynafast.client.atomic import Atomic
-from dynafast.client.kinds import delete_entries, under_name, under_prefix
-from dynafast.wording import size_text
+from dynafast.client.kinds import Space, delete_entries, under_name, under_prefix
+from dynafast.wording import key_text, size_text
 
 _context_option = click.option(
     "--context", metavar="C", help="A context from get --json: replace or delete only the values that it covers."
@@ -63,12 +63,21 @@ _if_version_option = click.option(
     metavar="V",
     help="With --atomic: only if the key has this version, as --json printed it; 0: only if it has no value.",
 )
+_fence_option = click.option(
+    "--fence",
+    type=click.IntRange(0, 2**63 - 1),
+    metavar="TOKEN",
+    help="With --atomic: refuse the write if an earlier one has carried a higher fencing token.",
+)
 
 
-def _check_atomic_options(*, atomic: bool, if_version: int | None = None, **others: object) -> None:
+def _check_atomic_options(
+    *, atomic: bool, if_version: int | None = None, fence: int | None = None, **others: object
+) -> None:
     """Refuse options that do not apply to the kind of key. *others* are those of ordinary keys."""
-    if if_version is not None and not atomic:
-        raise click.UsageError("--if-version is for atomic keys: add --atomic")
+    for name, number in (("if-version", if_version), ("fence", fence)):
+        if number is not None and not atomic:
+            raise click.UsageError(f"--{name} is for atomic keys: add --atomic")
     for name, value in others.items():
         if atomic and value is not None:
             raise click.UsageError(
@@ -126,6 +135,7 @@ def quorum_options(command: Function) -> Function:
 @click.option("--overwrite", is_flag=True, help="Replace all values of KEY, without having read them.")
 @_atomic_option
 @_if_version_option
+@_fence_option
 @click.option("--ttl", type=Duration(), help="Let the value expire after this time, such as 30m.")
 @json_option
 @node_options()
@@ -138,6 +148,7 @@ def put(
     overwrite: bool,
     atomic: bool,
     if_version: int | None,
+    fence: int | None,
     ttl: float | None,
     as_json: bool,
     at: tuple[str, ...],
@@ -149,14 +160,14 @@ def put(
     Without --context or --overwrite, nothing is replaced: KEY keeps its other values beside the new one. Write --
     before a KEY or VALUE that starts with -. With --atomic, the value is always replaced.
     """
-    _check_atomic_options(atomic=atomic, if_version=if_version, context=context, **needs)
+    _check_atomic_options(atomic=atomic, if_version=if_version, fence=fence, context=context, **needs)
     if overwrite and context is not None:
         raise click.UsageError("--overwrite replaces everything and --context just what was read: give one of them")
     seen, data = parse_context(context), read_value(value)
     name = key if item is None else item
     with open_client(at, timeout) as client:
         if atomic:
-            version = _atomic(client, key, item).put(name, data, if_version=if_version, ttl=ttl)
+            version = _atomic(client, key, item).put(name, data, if_version=if_version, fence=fence, ttl=ttl)
             if as_json:
                 print_json({"version": str(version)})
             return
@@ -195,9 +206,9 @@ def get(
 ) -> None:
     """Write the value of KEY to stdout, byte for byte.
 
-    On a terminal, a newline follows. If KEY is not found (exit status 1) or has several values (exit status 3),
-    nothing is written to stdout, and several values are shown on stderr, the oldest first. With --json the result is
-    always written to stdout.
+    On a terminal, control characters are escaped, and a newline follows. If KEY is not found (exit status 1) or has
+    several values (exit status 3), nothing is written to stdout, and several values are shown on stderr, the oldest
+    first. With --json the result is always written to stdout.
 
     If nothing is found, stderr names the other kinds of key that have this name. --all prints every kind, as one JSON
     object for each value, item and counter.
@@ -250,6 +261,7 @@ def get(
 @_atomic_option
 @all_option
 @_if_version_option
+@_fence_option
 @json_option
 @node_options()
 def delete(
@@ -265,6 +277,7 @@ def delete(
     atomic: bool,
     every_kind: bool,
     if_version: int | None,
+    fence: int | None,
     context: str | None,
     as_json: bool,
     at: tuple[str, ...],
@@ -276,12 +289,12 @@ def delete(
     It is not an error if KEY does not exist. Its items stay. With --prefix, delete many keys, and with --items, many
     items: the command says how many it has found, and asks. If it is interrupted, it can be run again.
 
-    If nothing is found, stderr names the other kinds of key that have the name or the prefix. --all deletes every kind,
+    With --prefix, or if nothing is found, stderr names the other kinds of key that are there. --all deletes every kind,
     and asks too. A client that still adds to a deleted counter brings back its own increments.
     """
     if every_kind:
         one_kind = {"atomic": atomic, "item": item, "items": items, "context": context, "if-version": if_version}
-        refuse_beside_all({**one_kind, "overwrite": overwrite, **needs})
+        refuse_beside_all({**one_kind, "fence": fence, "overwrite": overwrite, **needs})
     if items and (key is None or item is not None or context is not None):
         raise click.UsageError("--items needs KEY, and takes neither --item nor --context")
     if not items and (start is not None or stop is not None):
@@ -290,11 +303,13 @@ def delete(
         raise click.UsageError("give KEY, perhaps with --item and --context, or --prefix")
     if (items or prefix is not None) and if_version is not None:
         raise click.UsageError("--if-version is for one KEY, not for --prefix or --items")
-    _check_atomic_options(atomic=atomic, if_version=if_version, context=context, **needs)
+    _check_atomic_options(atomic=atomic, if_version=if_version, fence=fence, context=context, **needs)
     if overwrite and context is not None:
         raise click.UsageError("give --context or --overwrite, not both")
     if overwrite and not atomic and (items or item is not None):  # any other delete is an overwrite already
         needs["overwrite"] = True
+    if atomic:
+        needs["fence"] = fence
     seen = parse_context(context)
     with open_client(at, timeout) as client:
         if key is not None and not items and not every_kind:
@@ -314,11 +329,11 @@ def delete(
                 click.echo(f"deleted {deleted}")
         if as_json:
             print_json(result)
-        if result["deleted"] or every_kind:
+        if every_kind or (result["deleted"] and key is not None):
             return
         kind = kind_of(atomic=atomic, items=items or item is not None)
         if key is None:
-            mention_others_of_prefix(client, os.fsencode(prefix or ""), but=kind)
+            mention_others_of_prefix(client, os.fsencode(prefix or ""), but=Space.of(atomic=atomic, items=False))
         elif (item, start, stop, prefix) == (None, None, None, None):
             mention_others_of_name(client, key, but=kind, deleting=True)
         else:
@@ -339,7 +354,7 @@ def _delete_one(
     """Delete a key or an item, and return what ``--json`` prints."""
     name = key if item is None else item
     if atomic:
-        return {"deleted": _atomic(client, key, item).delete(name, if_version=if_version)}
+        return {"deleted": _atomic(client, key, item).delete(name, if_version=if_version, fence=needs["fence"])}
     written = _ordinary(client, key, item).delete(name, context=context, **needs)
     return {"deleted": written is not None, **({} if written is None else _written_object(written))}
 
@@ -375,7 +390,7 @@ def _delete_all(client: Client, prefix: str, *, ask: bool, atomic: bool, needs: 
         keys = count_text(number, "atomic key" if atomic else "key")
         click.confirm(f"Delete {keys} with the prefix {prefix!r}?", abort=True, err=True)
     if atomic:
-        return sum(client.atomic.delete(key) for key in scan())
+        return sum(client.atomic.delete(key, fence=needs["fence"]) for key in scan())
     deleted = 0
 
     def found() -> Iterator[bytes]:
@@ -403,8 +418,7 @@ def _show_versions(found: GetResult, item: bytes | None) -> None:
 
 def _glimpse(value: bytes, width: int) -> str:
     """Return the beginning of *value* as one line of at most *width* characters, without control characters."""
-    text = value[:width].decode(errors="backslashreplace")
-    text = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+    text = key_text(value[:width])
     if len(value) <= width and len(text) <= width:
         return text
     end = f"{GAP} ({size_text(len(value))})"

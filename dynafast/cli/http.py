@@ -7,12 +7,12 @@ from pathlib import Path
 import click
 
 from dynafast.address import Address, parse_address
-from dynafast.cli.addresses import Function, at_option, last_address
+from dynafast.cli.addresses import Function, at_option
 from dynafast.cli.main import Exit
 
 
-def _listen(ctx: click.Context, param: click.Parameter, addresses: tuple[str, ...]) -> Address:
-    return parse_address(last_address(ctx, param, addresses) or "", setting="--listen", port_min=0)
+def _listen(_ctx: click.Context, _param: click.Parameter, address: str) -> Address:
+    return parse_address(address, setting="--listen", port_min=0)
 
 
 def server_options(listen: str) -> Callable[[Function], Function]:
@@ -22,8 +22,7 @@ def server_options(listen: str) -> Callable[[Function], Function]:
         click.option(
             "--listen",
             metavar="HOST:PORT",
-            multiple=True,
-            default=[listen],
+            default=listen,
             show_default=True,
             callback=_listen,
             help="Address to listen on; port 0: any free port.",

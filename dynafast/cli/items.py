@@ -7,9 +7,9 @@ import click
 
 from dynafast import AtomicValue, Client, GetResult
 from dynafast.cli.kinds import all_option, kind_of, mention_others_of_name, refuse_beside_all
-from dynafast.cli.listing import atomic_option, counter_fields
+from dynafast.cli.listing import atomic_option, counter_fields, kind_fields
 from dynafast.cli.options import QUORUM, as_bytes, bound_options, key_argument, node_options, open_client
-from dynafast.cli.output import open_stdout, print_json
+from dynafast.cli.output import names_line, open_stdout, print_json
 from dynafast.client.kinds import Entry, Kind, under_name
 from dynafast.copies.formats.lines import named, value_fields
 
@@ -63,7 +63,7 @@ def items(
 def _line(kind: Kind | None, item: bytes, found: GetResult | AtomicValue | None) -> bytes:
     """Return the line of an item, which shows its *kind* and its values if they are given."""
     if found is None:
-        return item if kind is None else kind.value.encode() + b"\t" + item
+        return names_line(item) if kind is None else names_line(kind.value.encode(), item)
     fields = {} if kind is None else {"kind": kind.value}
     return json.dumps(fields | named("item", item) | _found_fields(found), ensure_ascii=False).encode()
 
@@ -86,7 +86,7 @@ def print_every_kind(client: Client, key: bytes, *, as_json: bool) -> bool:
 
 
 def _entry_fields(client: Client, entry: Entry) -> dict[str, Any]:
-    fields: dict[str, Any] = {"kind": entry.kind.value}
+    fields: dict[str, Any] = kind_fields(entry)
     if entry.item is not None:
         fields |= named("item", entry.item)
     if entry.found is not None:

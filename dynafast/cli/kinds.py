@@ -1,6 +1,7 @@
-"""Lets the kinds of key look like one store: the option ``--all``, and what a command says after it has found nothing.
+"""Lets the kinds of key look like one store: the option ``--all``, and what a command says of the other kinds.
 
-The hints go to stderr, and change no exit status.
+A command on a prefix always names those that it has left. One on a name does so if it has found nothing. The hints
+go to stderr, and change no exit status.
 """
 
 import os
@@ -14,10 +15,10 @@ from click.core import ParameterSource
 from dynafast import Client
 from dynafast.cli.addresses import LAST
 from dynafast.cli.output import note
-from dynafast.client.kinds import Entry, Kind, probe_name, probe_prefix
+from dynafast.client.kinds import Entry, Kind, Space, probe_name, probe_prefix
 from dynafast.wording import count_text
 
-LOOK_S = 1.0  # for each kind: a hint must not hold up the command for long
+LOOK_S = 2.0  # a hint must not hold up the command for long
 NAME_SHOWN_MAX = 100
 
 _NOUNS = {
@@ -39,14 +40,18 @@ _OF_NAME = {
 }
 # What has the prefix, and the flags that select it.
 _OF_PREFIX = {
-    Kind.ORDINARY: ("ordinary keys", []),
-    Kind.ITEM: ("items or counters", ["--items"]),
-    Kind.ATOMIC: ("atomic keys", ["--atomic"]),
-    Kind.ATOMIC_ITEM: ("atomic items", ["--atomic", "--items"]),
+    Space.ORDINARY: ("ordinary keys", []),
+    Space.ITEMS: ("items or counters", ["--items"]),
+    Space.ATOMIC: ("atomic keys", ["--atomic"]),
+    Space.ATOMIC_ITEMS: ("atomic items", ["--atomic", "--items"]),
+    Space.OTHER_DATABASES: ("keys of Redis's databases 1 to 15", ["--all"]),
 }
 
 all_option = click.option(
-    "--all", "every_kind", is_flag=True, help="Every kind: ordinary and atomic keys, their items, and counters."
+    "--all",
+    "every_kind",
+    is_flag=True,
+    help="Every kind: ordinary and atomic keys, their items, counters, and all Redis databases.",
 )
 
 
@@ -66,16 +71,21 @@ def kind_of(*, atomic: bool, items: bool) -> Kind:
 
 def tally(entries: Iterable[Entry]) -> str:
     """Return how many entries of each kind there are, such as "1 atomic key, 2 items"; empty if there are none."""
-    counts = Counter(entry.kind for entry in entries)
-    return ", ".join(count_text(count, _NOUNS[kind]) for kind, count in counts.items())
+    counts = Counter((entry.kind, entry.database > 0) for entry in entries)
+    return ", ".join(
+        count_text(count, _NOUNS[kind]) + " in Redis's databases 1 to 15" * is_elsewhere
+        for (kind, is_elsewhere), count in counts.items()
+    )
 
 
 def mention_others_of_name(client: Client, key: bytes, *, but: Kind | None, deleting: bool = False) -> None:
     """Say what else has the name *key*, each with the command that reads it, or if *deleting*, that deletes it."""
     for entry in probe_name(client, key, LOOK_S):
-        if entry.kind is but:
-            continue
         sentence, reads, deletes = _OF_NAME[entry.kind]
+        if entry.database:
+            sentence, reads, deletes = f"Redis's database {entry.database} has this name", "get --all", "delete --all"
+        elif entry.kind is but:
+            continue
         name = _word(key, "KEY")
         if deleting:
             note(f"dynafast: {sentence}, which this delete does not cover: {_command(deletes.split(), name)}")
@@ -86,16 +96,25 @@ def mention_others_of_name(client: Client, key: bytes, *, but: Kind | None, dele
             note(f"dynafast: {sentence}: {_command([*reads.split(), *window], name)}")
 
 
-def mention_others_of_prefix(client: Client, prefix: bytes, *, but: Kind) -> None:
-    """Say what else has a prefix, each with the variant of the present command that reaches it."""
+def mention_others_of_prefix(client: Client, prefix: bytes, *, but: Space) -> None:
+    """Say what else has a prefix, or may have it, each with the variant of the present command that reaches it."""
     verb = click.get_current_context().command.name or ""
     where = "with this prefix" if prefix else "in the cluster"
-    for kind in probe_prefix(client, prefix, LOOK_S, but=but):
-        plural, flags = _OF_PREFIX[kind]
-        if verb == "delete" and "--items" in flags:
-            flags = ["--all"]  # for delete, --items means those of one key
-        selection = ["--prefix", _word(prefix, "P")] if prefix or verb == "delete" else []
-        note(f"dynafast: there are {plural} {where}: {_command([verb, *flags, *selection])}")
+    selection = ["--prefix", _word(prefix, "P")] if prefix or verb == "delete" else []
+    found, is_complete = probe_prefix(client, prefix, LOOK_S)
+    unknown = []
+    for space, (plural, flags) in _OF_PREFIX.items():
+        if space is but:
+            continue
+        if space in found:
+            # For delete, --items means those of one key.
+            reaching = ["--all"] if verb == "delete" and "--items" in flags else flags
+            note(f"dynafast: {verb} has left out the {plural} {where}: {_command([verb, *reaching, *selection])}")
+        elif not is_complete:
+            unknown.append(plural)
+    if unknown:
+        plurals = ", ".join(unknown)
+        note(f"dynafast: {verb} has left out any {plurals} {where}: {_command([verb, '--all', *selection])}")
 
 
 def _word(name: bytes, placeholder: str) -> str:

@@ -5,15 +5,15 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import chain
 
 import click
 
 from dynafast import AtomicValue, Client, GetResult
 from dynafast.cli.kinds import all_option, kind_of, mention_others_of_prefix, refuse_beside_all
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import open_stdout, print_json
-from dynafast.client.kinds import Entry, Kind, count_of, under_prefix
+from dynafast.cli.output import clear_line, names_line, note, open_stdout, print_json
+from dynafast.client.kinds import Entry, Kind, Space, atomic_keys, count_of, under_prefix
+from dynafast.wording import count_text
 
 SHOWN_EVERY = 10_000
 
@@ -39,7 +39,8 @@ def scan(
 
     They are not sorted. Keys that contain a newline are unambiguous only with --values, which writes keys
     and values in base64. With --items, a line has a key, a tab and the name of an item. With --all, a line begins
-    with the kind and a tab, and a counter has one line.
+    with the kind and a tab, and a counter has one line. A key of another Redis database than 0 has its number after the
+    kind, as in atomic:3. Without --all, stderr names the kinds that are left out.
     """
     if every_kind:
         refuse_beside_all({"atomic": atomic, "items": items})
@@ -51,17 +52,33 @@ def scan(
             lines = (_entry_with_values(client, entry) if values else _entry_line(entry) for entry in entries)
         elif items:
             lines = (
-                _values_line(found, key=key, item=item) if values else key + b"\t" + item
+                _values_line(found, key=key, item=item) if values else names_line(key, item)
                 for key, item, found in _scan_items(client, prefix, atomic=atomic)
             )
+        elif values and atomic:
+            lines = _atomic_values(client, start)
         elif values:
-            lines = (_values_line(found, key=key) for key, found in (client.atomic if atomic else client).items(start))
+            lines = (_values_line(found, key=key) for key, found in client.items(start))
         else:
-            lines = scan_keys(client, prefix, atomic=atomic)
-        if (first := next(lines, None)) is not None:
-            out.writelines(line + b"\n" for line in chain([first], lines))
-        elif not every_kind:
-            mention_others_of_prefix(client, start, but=kind_of(atomic=atomic, items=items))
+            lines = map(names_line, scan_keys(client, prefix, atomic=atomic))
+        out.writelines(line + b"\n" for line in lines)
+        out.flush()
+        if not every_kind:
+            mention_others_of_prefix(client, start, but=Space.of(atomic=atomic, items=items))
+
+
+def _atomic_values(client: Client, prefix: bytes) -> Iterator[bytes]:
+    """Yield the lines of atomic keys with their values, and say how many have none that could be shown."""
+    collections = 0
+    for entry in atomic_keys(client, prefix):
+        if entry.database:
+            continue
+        if entry.found is not None:
+            yield _values_line(entry.found, key=entry.key)
+        else:
+            collections += 1
+    if collections:
+        note(f"dynafast: scan has left out {count_text(collections, 'Redis collection')}: --all lists them")
 
 
 def scan_keys(client: Client, prefix: str, *, atomic: bool, r: int | None = None) -> Iterator[bytes]:
@@ -82,7 +99,8 @@ def count(
 ) -> None:
     """Count the keys of the cluster. On a terminal, the number so far is shown while it grows.
 
-    With --all, each key, item and counter counts once, and --json has the number of each kind.
+    With --all, each key, item and counter counts once, and --json has the number of each kind. Without it,
+    stderr names the kinds that are left out.
     """
     if every_kind:
         refuse_beside_all({"atomic": atomic, "items": items})
@@ -93,8 +111,7 @@ def count(
             counts = _count(entry.kind for entry in under_prefix(client, start))
         else:
             counts = _count(kind for _ in (_scan_items if items else scan_keys)(client, prefix, atomic=atomic))
-            if not counts:
-                mention_others_of_prefix(client, start, but=kind)
+            mention_others_of_prefix(client, start, but=Space.of(atomic=atomic, items=items))
     if not as_json:
         click.echo(counts.total())
     elif every_kind:
@@ -110,9 +127,10 @@ def _count(kinds: Iterable[Kind]) -> Counter[Kind]:
     for number, kind in enumerate(kinds, 1):
         counts[kind] += 1
         if is_shown and number % SHOWN_EVERY == 0:
-            click.echo(f"\r{number}", nl=False, err=True)
-    if is_shown and counts.total() >= SHOWN_EVERY:
-        click.echo("\r", nl=False, err=True)
+            clear_line()
+            click.echo(number, nl=False, err=True)
+    if counts.total() >= SHOWN_EVERY:
+        clear_line()
     return counts
 
 
@@ -121,11 +139,12 @@ def _scan_items(client: Client, prefix: str, *, atomic: bool) -> Iterator[tuple[
 
 
 def _entry_line(entry: Entry) -> bytes:
-    return b"\t".join([entry.kind.value.encode(), entry.key, *([] if entry.item is None else [entry.item])])
+    kind = f"{entry.kind.value}:{entry.database}" if entry.database else entry.kind.value
+    return names_line(kind.encode(), entry.key, *([] if entry.item is None else [entry.item]))
 
 
 def _entry_with_values(client: Client, entry: Entry) -> bytes:
-    fields: dict[str, object] = {"kind": entry.kind.value, "key_b64": _text(entry.key)}
+    fields: dict[str, object] = kind_fields(entry) | {"key_b64": _text(entry.key)}
     if entry.item is not None:
         fields["item_b64"] = _text(entry.item)
     if entry.found is not None:
@@ -133,6 +152,14 @@ def _entry_with_values(client: Client, entry: Entry) -> bytes:
     if entry.kind is Kind.COUNTER:
         fields |= counter_fields(client, entry)
     return json.dumps(fields).encode()
+
+
+def kind_fields(entry: Entry) -> dict[str, object]:
+    """Return the fields of any entry in JSON: its kind, and its database unless that is 0."""
+    fields: dict[str, object] = {"kind": entry.kind.value}
+    if entry.database:
+        fields["database"] = entry.database
+    return fields
 
 
 def counter_fields(client: Client, counter: Entry) -> dict[str, object]:

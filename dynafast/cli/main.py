@@ -11,6 +11,7 @@ import re
 import sys
 import traceback
 from collections.abc import Sequence
+from copy import copy
 from enum import IntEnum
 from keyword import iskeyword
 from typing import NamedTuple, cast
@@ -35,6 +36,7 @@ from dynafast.errors import (
     WriteUncertainError,
     without_tokens,
 )
+from dynafast.terminal import escaping
 
 
 class Exit(IntEnum):
@@ -164,7 +166,7 @@ class CommandGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """See `click.Group`."""
+        """See `click.Group`. Every command is found here, so this is where its repeated options are refused."""
         name = args[0]
         if _ALIASES.get(name) in self.list_commands(ctx):
             return super().resolve_command(ctx, [_ALIASES[name], *args[1:]])
@@ -175,7 +177,26 @@ class CommandGroup(click.Group):
             near = [_OTHER_NAMES[name]] if _OTHER_NAMES.get(name) in names else get_close_matches(name, names)
             hint = f"Did you mean {' or '.join(map(repr, near))}?" if near else f"See {ctx.command_path} --help."
             raise click.UsageError(f"No such command {name!r}. {hint}", ctx)
-        return super().resolve_command(ctx, args)
+        found, command, rest = super().resolve_command(ctx, args)
+        if command is not None and not ctx.resilient_parsing:
+            _refuse_repetitions(command, rest)
+        return found, command, rest
+
+
+def _refuse_repetitions(command: click.Command, args: list[str]) -> None:
+    """Raise UsageError if an option that takes one value is given different ones. Click would keep only the last."""
+    # A twin of the command collects all values, unconverted. Other mistakes are left to the real command.
+    twin = copy(command)
+    twin.params = list(map(copy, command.params))
+    single = [param for param in twin.params if isinstance(param, click.Option) and not param.multiple]
+    for option in single:
+        option.multiple = True
+    values, _, _ = twin.make_parser(click.Context(twin, resilient_parsing=True)).parse_args(list(args))
+    for option in single:
+        given = values.get(option.name or "")
+        if isinstance(given, list) and len(set(given)) > 1:
+            names = "/".join([option.opts[0], *option.secondary_opts])
+            raise click.UsageError(f"{names} is given {len(given)} times, but takes one value: pass only one")
 
 
 class _LazyGroup(CommandGroup):
@@ -303,7 +324,8 @@ def _run(argv: Sequence[str]) -> int:
     if instruction := os.environ.get(COMPLETION_VARIABLE):
         return shell_complete(cli, {}, "dynafast", COMPLETION_VARIABLE, instruction)
     try:
-        with cli.make_context("dynafast", list(argv)) as ctx:
+        # Without *color*, click would drop escape sequences from what goes to a pipe.
+        with cli.make_context("dynafast", list(argv), color=True) as ctx:
             try:
                 cli.invoke(ctx)
             except DynafastError as error:
@@ -322,6 +344,8 @@ def _run(argv: Sequence[str]) -> int:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with the arguments *argv* (None: those of this process) and return the exit status."""
     _fill_standard_files()
+    sys.stdout = escaping(sys.stdout)
+    sys.stderr = escaping(sys.stderr)
     words = sys.argv[1:] if argv is None else argv
     try:
         return _run(words)

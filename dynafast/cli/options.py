@@ -23,8 +23,6 @@ from dynafast.tokens import renewable_token as renewable_token
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
 QUORUM = click.IntRange(1, SEATS_MAX_COUNT)
-# These commands change neither a cluster nor a file.
-READ_ONLY = frozenset({"check", "count", "get", "items", "plan", "ring", "scan", "status", "top", "usage", "watch"})
 
 
 def as_bytes(_ctx: click.Context, _param: click.Parameter, value: str | None) -> bytes | None:
@@ -108,8 +106,7 @@ def cluster_nodes(option: str, nodes: Sequence[str], timeout: float, ca: str | N
         from dynafast.cli.clusters import choose_nodes  # here: few commands need it
 
         connect = partial(Client, timeout=timeout, ca=ca, token=token)
-        read_only = ctx.find_root().invoked_subcommand in READ_ONLY
-        nodes = ctx.meta[CHOSEN + option] = choose_nodes(option, earlier, last, connect, timeout, read_only=read_only)
+        nodes = ctx.meta[CHOSEN + option] = choose_nodes(option, earlier, last, connect, timeout)
     return nodes
 
 

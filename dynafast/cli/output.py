@@ -9,13 +9,15 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
-from typing import BinaryIO
+from typing import BinaryIO, cast
 
 import click
 
 from dynafast.cli.passwords import without_passwords
 from dynafast.copies.pipeline import OnProgress, Progress
+from dynafast.terminal import EscapingStream, EscapingWriter, unescaped
 from dynafast.wording import count_text as count_text
+from dynafast.wording import key_text
 
 JSON = "dynafast.json"  # key in the `meta` of click's context: whether the command was given --json
 SHOWN_MAX = 20  # numbers of a long list that are printed
@@ -32,9 +34,18 @@ def open_stdout() -> BinaryIO:
     """Return a new file for bytes that go to stdout; close it at the end.
 
     It writes short lines together, and long values whole, also where Python is told not to buffer stdout, as in most
-    containers.
+    containers. A terminal gets its control characters escaped.
     """
+    if isinstance(sys.stdout, EscapingStream):
+        return cast("BinaryIO", EscapingWriter(sys.stdout))
     return open(sys.stdout.fileno(), "wb", closefd=False)
+
+
+def names_line(*names: bytes) -> bytes:
+    """Return a line of a listing, with tabs between the *names*. On a terminal, no name can pass for several."""
+    if isinstance(sys.stdout, EscapingStream):
+        return "\t".join(map(key_text, names)).encode()
+    return b"\t".join(names)
 
 
 def print_json(item: object) -> None:
@@ -87,7 +98,14 @@ def print_text(text: str, *, indent: str = "  ", err: bool = False) -> None:
 
 def note(text: str) -> None:
     """Print a line to stderr. On a terminal it takes the place of a progress bar, which is drawn again below it."""
-    click.echo("\r\x1b[K" * sys.stderr.isatty() + text, err=True)
+    clear_line()
+    click.echo(text, err=True)
+
+
+def clear_line() -> None:
+    """If stderr is a terminal, erase the progress that its last line shows."""
+    if sys.stderr.isatty():
+        click.echo("\r\x1b[K", file=unescaped(sys.stderr), nl=False)
 
 
 def warn(text: str) -> None:
@@ -164,6 +182,10 @@ def progress_bar(step: str) -> Iterator[Draw]:
     from rich import console, progress  # here: few commands run long enough, and on a terminal
 
     columns = progress.TextColumn(step), progress.BarColumn(), progress.TextColumn("{task.description}")
-    with progress.Progress(*columns, console=console.Console(stderr=True), transient=True) as bars:
+    terminal = console.Console(file=unescaped(sys.stderr))
+    # If rich took over the standard streams, it would pass their control characters on.
+    with progress.Progress(
+        *columns, console=terminal, transient=True, redirect_stdout=False, redirect_stderr=False
+    ) as bars:
         task = bars.add_task("", total=None)
         yield lambda text, part: bars.update(task, description=text, completed=part, total=None if part is None else 1)

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from dynafast.cli.addresses import last_address
 from dynafast.cli.main import Exit
 from dynafast.config import OPTIONS, Settings, default_of, load, names_of
 from dynafast.errors import RefusedError
@@ -23,8 +22,6 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
         shape: dict[str, Any] = {"metavar": form, "multiple": name == "join"}
         if form == "yes|no":
             shape = {"is_flag": True, "default": None}
-        elif form == "HOST:PORT" and name != "join":
-            shape |= {"multiple": True, "callback": last_address}
         elif form == "DIR":
             shape["shell_complete"] = click.Path(file_okay=False).shell_complete
         flags = [f"--{each.replace('_', '-')}" for each in names_of(name)]

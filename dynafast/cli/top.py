@@ -19,6 +19,7 @@ from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import print_json, screen_width, table_lines
 from dynafast.client.top import read_top
 from dynafast.errors import NotReachedError, RequestTimeoutError
+from dynafast.terminal import escaped, unescaped
 from dynafast.wording import count_text, duration_text, latency_text, waits_text
 
 REFRESH_S = 1.0
@@ -56,16 +57,17 @@ def top(*, prefix: str, once: bool, limit: int | None, as_json: bool, at: tuple[
 
 
 def _show_live(client: Client, prefix: bytes, limit: int | None, timeout: float) -> None:
-    from rich import live, text  # here: only a terminal needs it
+    from rich import console, live, text  # here: only a terminal needs it
 
-    with suppress(KeyboardInterrupt), live.Live(screen=True, auto_refresh=False) as screen:
+    terminal = console.Console(file=unescaped(sys.stdout))
+    with suppress(KeyboardInterrupt), live.Live(console=terminal, screen=True, auto_refresh=False) as screen:
         while True:
             rows = limit or max(1, (shutil.get_terminal_size().lines - OTHER_LINES) // 3)
             try:
                 lines = list(_lines(client._run(partial(read_top, prefix=prefix, limit=rows, timeout=timeout))))
             except (NotReachedError, RequestTimeoutError) as error:
                 lines = [f"No node responds, trying again: {error}"]
-            screen.update(text.Text("\n".join(lines)), refresh=True)
+            screen.update(text.Text(escaped("\n".join(lines))), refresh=True)
             time.sleep(REFRESH_S)
 
 

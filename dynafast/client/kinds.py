@@ -1,27 +1,27 @@
 """All kinds of key as one store: what is under a name or a prefix, whatever its kind.
 
-Each kind has its own namespace, so one name can have data of several. The Redis databases other than 0 are stores of
-their own, and are not covered.
+Each kind has its own namespace, so one name can have data of several. So has each Redis database, of which number 0
+holds the keys of `Client.atomic`.
 """
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import suppress
-from enum import Enum
+from enum import Enum, auto
 from functools import partial
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from dynafast._ext.keys import item_key, items_prefix
+from dynafast._ext.keys import item_key
 from dynafast.client.blocking import Client
-from dynafast.client.calls import Call
-from dynafast.client.calls.atomic import atomic_value
-from dynafast.client.calls.items import JANITOR_ITEMS
+from dynafast.client.calls import Call, Step
+from dynafast.client.calls.atomic import atomic_value, is_wrong_type
 from dynafast.client.counters.layout import CounterWindow, series_prefix, window_id
+from dynafast.client.feed.pages import names_of
 from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue, GetResult
-from dynafast.errors import BadRequestError, DynafastError, RefusedError, TooLargeError
-from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.errors import BadRequestError, DynafastError, TooLargeError
+from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, database_prefix
 from dynafast.wording import JANITOR_KEY
 
 PROBED_ITEMS = 20
@@ -38,6 +38,25 @@ class Kind(Enum):
     ATOMIC_ITEM = "atomic-item"
 
 
+class Space(Enum):
+    """What one scan covers. It reads no values, so counters are among the items, and collections among atomic keys."""
+
+    ORDINARY = auto()
+    ITEMS = auto()
+    ATOMIC = auto()
+    ATOMIC_ITEMS = auto()
+    OTHER_DATABASES = auto()
+
+    @staticmethod
+    def of(*, atomic: bool, items: bool, database: int = 0) -> "Space":
+        """Return the space of a key or an item."""
+        if database:
+            return Space.OTHER_DATABASES
+        if items:
+            return Space.ATOMIC_ITEMS if atomic else Space.ITEMS
+        return Space.ATOMIC if atomic else Space.ORDINARY
+
+
 class Entry(NamedTuple):
     """A key, an item, or a whole counter.
 
@@ -45,6 +64,7 @@ class Entry(NamedTuple):
         item: the name of an item.
         found: the result of a read, if the values were asked for. A counter and a collection have none.
         window_ms: the length of a counter's windows; 0: it is permanent.
+        database: the Redis database of an atomic key or a collection.
     """
 
     kind: Kind
@@ -52,6 +72,7 @@ class Entry(NamedTuple):
     item: bytes | None = None
     found: GetResult | AtomicValue | None = None
     window_ms: int = 0
+    database: int = 0
 
     @property
     def window(self) -> float | None:
@@ -80,21 +101,32 @@ def under_name(
     if found := client.get(key, timeout=timeout):
         yield Entry(Kind.ORDINARY, key, found=found)
     yield from _with_counters(_items_of(client, key, atomic=False, limit=limit, timeout=timeout))
-    yield from _atomic_key(client, key, timeout)
+    yield from client._run(partial(_atomic_keys, key=key, timeout=timeout))
     for _, item, result in _items_of(client, key, atomic=True, limit=limit, timeout=timeout):
         yield Entry(Kind.ATOMIC_ITEM, key, item, result)
 
 
-def _atomic_key(client: Client, key: bytes, timeout: float | None) -> Iterator[Entry]:
-    try:
-        if found := client.atomic.get(key, timeout=timeout):
-            yield Entry(Kind.ATOMIC, key, found=found)
-    except TooLargeError:  # atomic keys are a little shorter than ordinary ones
-        return
-    except RefusedError as error:
-        if error.code != "wrong-type":
-            raise
-        yield Entry(Kind.COLLECTION, key)
+def _atomic_keys(call: Call, key: bytes, timeout: float | None) -> Generator[Step, Any, list[Entry]]:
+    """Read a name in every database."""
+    names = [database_prefix(database) + key for database in range(DATABASES_COUNT)]
+    found = []
+    for database, state in enumerate((yield from call._try_atomic(names, timeout))):
+        if not isinstance(state, DynafastError):
+            found += _atomic_entry(key, database, state)
+        elif is_wrong_type(state):
+            found += _atomic_entry(key, database, None)
+        # Atomic keys are a little shorter than ordinary ones, and those of the other databases shorter still.
+        elif not isinstance(state, TooLargeError):
+            raise state
+    return found
+
+
+def _atomic_entry(key: bytes, database: int, state: list[Any] | None) -> list[Entry]:
+    """Return the entry for what a read of an atomic key has found, if anything. None stands for a collection."""
+    if state is None:
+        return [Entry(Kind.COLLECTION, key, database=database)]
+    found = atomic_value(*state[:3])
+    return [Entry(Kind.ATOMIC, key, found=found, database=database)] if found else []
 
 
 def _items_of(client: Client, key: bytes, *, atomic: bool, **options: Any) -> Iterator[tuple[bytes, bytes, Any]]:
@@ -120,12 +152,26 @@ def under_prefix(client: Client, prefix: bytes, *, values: bool = False) -> Iter
     else:
         yield from (Entry(Kind.ORDINARY, key) for key in client.scan(prefix))
     yield from _with_counters(client.scan_items(prefix))
-    for key, state in entries(client._run, partial(Call._atomic_states, prefix=prefix, timeout=None)):
-        if state is None:
-            yield Entry(Kind.COLLECTION, key)
-        else:
-            yield Entry(Kind.ATOMIC, key, found=atomic_value(*state[:3]))
+    yield from atomic_keys(client, prefix)
     yield from (Entry(Kind.ATOMIC_ITEM, *row) for row in client.atomic.scan_items(prefix) if row[0] != JANITOR_KEY)
+
+
+def atomic_keys(client: Client, prefix: bytes) -> Iterator[Entry]:
+    """Yield the atomic keys and collections of all databases that begin with *prefix*, with their values."""
+    return entries(client._run, partial(_atomic_page, prefix=prefix))
+
+
+def _atomic_page(
+    call: Call, prefix: bytes, cursor: bytes | None
+) -> Generator[Step, Any, tuple[list[Entry], bytes | None]]:
+    """Read the next atomic keys of all databases. One scan lists them all, but ordinary keys too."""
+    listed, cursor, _ = yield from call.keys(prefix, cursor, r=None, timeout=None, atomic=True)
+    stored = [key for key in listed if key.startswith(ATOMIC_PREFIX)]
+    states = yield from call._read_atomic([key.removeprefix(ATOMIC_PREFIX) for key in stored], None)
+    found = []
+    for (key, _, _, database), state in zip(map(names_of, stored), states, strict=True):
+        found += _atomic_entry(key, database, state)
+    return found, cursor
 
 
 def delete_entries(client: Client, doomed: Iterable[Entry]) -> int:
@@ -149,45 +195,52 @@ def delete_entries(client: Client, doomed: Iterable[Entry]) -> int:
             items = (client if kind is Kind.ITEM else client.atomic).sorted_map(key)
             items.delete_many(entry.item or b"" for entry in group)
         else:
-            client.atomic.delete(key)
+            for entry in group:
+                client.atomic.delete(database_prefix(entry.database) + key)
     return count
 
 
 def probe_name(client: Client, key: bytes, timeout: float) -> list[Entry]:
-    """Return one entry of each kind that has a name. The first request that fails ends the search."""
-    found: dict[Kind, Entry] = {}
+    """Return one entry of each kind and database that has a name. The first request that fails ends the search."""
+    found: dict[tuple[Kind, int], Entry] = {}
     with suppress(DynafastError):
         for entry in under_name(client, key, limit=PROBED_ITEMS, timeout=timeout):
-            found.setdefault(entry.kind, entry)
+            found.setdefault((entry.kind, entry.database), entry)
     return list(found.values())
 
 
-def probe_prefix(client: Client, prefix: bytes, timeout: float, *, but: Kind) -> list[Kind]:
-    """Return the other kinds that a short scan finds under *prefix*. The first request that fails ends the search.
+class Probe(NamedTuple):
+    """What a short scan has found under a prefix.
 
-    It reads no values, so counters are `Kind.ITEM`, and collections `Kind.ATOMIC`.
+    Attributes:
+        spaces: the namespaces that have keys there.
+        is_complete: whether the scan has reached its end, so that the others have none.
     """
-    starts = {
-        Kind.ORDINARY: prefix,
-        Kind.ITEM: items_prefix(prefix),
-        Kind.ATOMIC: ATOMIC_PREFIX + prefix,
-        Kind.ATOMIC_ITEM: ATOMIC_PREFIX + items_prefix(prefix),
-    }
-    found = []
-    with suppress(DynafastError):
-        for kind, start in starts.items():
-            if kind is not but and _has_any(client, start, timeout):
-                found.append(kind)
-    return found
+
+    spaces: set[Space]
+    is_complete: bool
 
 
-def _has_any(client: Client, start: bytes, timeout: float) -> bool:
-    """Whether a scan of about *timeout* seconds finds a stored key that begins with *start*."""
+def probe_prefix(client: Client, prefix: bytes, timeout: float) -> Probe:
+    """Scan for about *timeout* seconds, or until a request fails."""
+    found: set[Space] = set()
     cursor = None
     deadline = time.monotonic() + timeout
-    while True:
-        keys, cursor, _ = client._run(partial(Call.keys, prefix=start, cursor=cursor, r=1, timeout=timeout))
-        if any(not key.startswith(JANITOR_ITEMS) for key in keys):
-            return True
-        if cursor is None or time.monotonic() > deadline:
-            return False
+    with suppress(DynafastError):
+        while time.monotonic() < deadline:
+            keys, cursor = client._run(partial(_stored_keys, prefix=prefix, cursor=cursor, timeout=timeout))
+            for key, item, atomic, database in map(names_of, keys):
+                # The scan also lists those items of the empty key whose own names have the prefix.
+                if key.startswith(prefix) and key != JANITOR_KEY:
+                    found.add(Space.of(atomic=atomic, items=item is not None, database=database))
+            if cursor is None:
+                return Probe(found, is_complete=True)
+    return Probe(found, is_complete=False)
+
+
+def _stored_keys(
+    call: Call, prefix: bytes, cursor: bytes | None, timeout: float
+) -> Generator[Step, Any, tuple[list[bytes], bytes | None]]:
+    call._limit(timeout)
+    keys, cursor, _ = yield from call.stored_keys(prefix, cursor)
+    return keys, cursor

@@ -10,6 +10,7 @@ import click
 from dynafast.cli.output import print_table
 from dynafast.demo.corpus import Corpus
 from dynafast.demo.steps import Measurements, Outcome
+from dynafast.terminal import escaped, unescaped
 
 SHOWN_MAX = 10  # failures, and as many mismatches, that are printed one by one
 QUARTERS = 4
@@ -53,7 +54,7 @@ class BarTeller:
             TextColumn("demo: {task.description}"),
             BarColumn(),
             MofNCompleteColumn(),
-            console=Console(markup=False, highlight=False),
+            console=Console(file=unescaped(sys.stdout), markup=False, highlight=False),
             transient=True,
         )
 
@@ -68,7 +69,7 @@ class BarTeller:
 
     def say(self, text: str) -> None:
         """Print one line above the bar."""
-        self._bar.console.print(f"demo: {text}", soft_wrap=True)
+        self._bar.console.print(f"demo: {escaped(text)}", soft_wrap=True)
 
     def start(self, label: str, total: int) -> None:
         """Begin a stage of *total* steps with an empty bar."""

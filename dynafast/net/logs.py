@@ -8,6 +8,7 @@ import structlog
 
 from dynafast.errors import without_tokens
 from dynafast.log_queue import queue_stderr
+from dynafast.terminal import unescaped
 
 
 class _CurrentStderr:
@@ -18,17 +19,17 @@ class _CurrentStderr:
     """
 
     def write(self, text: str) -> None:
-        sys.stderr.write(text)
+        unescaped(sys.stderr).write(text)
 
     def flush(self) -> None:
         sys.stderr.flush()
 
 
 def configure_logging() -> None:
-    """Set up structlog: coloured text on a terminal, else ``key=value`` pairs."""
+    """Set up structlog: coloured text on a terminal, else ``key=value`` pairs. Both escape what they quote."""
     queue_stderr()
     renderer = (
-        structlog.dev.ConsoleRenderer()
+        structlog.dev.ConsoleRenderer(repr_native_str=True)
         if sys.stderr.isatty()
         else structlog.processors.LogfmtRenderer(
             key_order=["timestamp", "level", "worker", "event"], drop_missing=True, bool_as_flag=False

@@ -12,11 +12,13 @@ from tests.cluster.addresses import down as down
 NODES = ("127.0.0.1:1", "127.0.0.1:2", "[::1]:3")
 
 
-def commands(group=cli):
+def commands_by_path(group=cli, path=()):
     context = click.Context(group)
     for name in group.list_commands(context):
         command = group.get_command(context, name)
-        yield from commands(command) if isinstance(command, click.Group) else [command]
+        yield (*path, name), command
+        if isinstance(command, click.Group):
+            yield from commands_by_path(command, (*path, name))
 
 
 def parsed(command, *words):
@@ -28,23 +30,45 @@ def patient(monkeypatch):
     monkeypatch.setattr(clusters, "STRAGGLER_S", 30)
 
 
-def test_every_option_for_addresses_keeps_them_all_or_warns(capsys, monkeypatch):
-    options = [(one, option) for one in commands() for option in one.params if "HOST:PORT" in (option.metavar or "")]
-    assert {"at", "to", "join", "listen", "advertise"} <= {option.name for _, option in options}
+def test_every_option_for_several_addresses_keeps_them_all(monkeypatch):
+    options = [
+        (one, option) for _, one in commands_by_path() for option in one.params if "HOST:PORT" in (option.metavar or "")
+    ]
+    options = [(command, option) for command, option in options if option.multiple]
+    assert {"at", "to", "join"} == {option.name for _, option in options}
     for command, option in options:
         flag = option.opts[0]
         found = parsed(command, flag, ",".join(NODES[:2]), flag, NODES[2])[option.name]
         if option.name == "join":
             assert tuple(map(str, load({"data": "data", "join": found}, environ={}).node.join)) == NODES
-        elif option.name in ("at", "to"):
+        else:
             assert found == NODES, command.name
             with monkeypatch.context() as patch:
                 patch.setenv(f"DYNAFAST_{option.name.upper()}", ", ".join(NODES))
                 expected = () if command.name == "bench" else NODES  # it loads only a cluster that is named
                 assert parsed(command)[option.name] == expected, command.name
-        else:
-            assert str(found) == NODES[2]
-            assert f"{flag} takes one address" in capsys.readouterr().err
+
+
+def test_every_other_option_of_every_command_is_refused_if_it_has_two_values(run):
+    tried = 0
+    for path, command in commands_by_path():
+        for option in command.params:
+            if (
+                isinstance(option, click.Option)
+                and not option.multiple
+                and (option.secondary_opts or not option.is_flag)
+            ):
+                first = option.opts[0]
+                twice = [first, *option.secondary_opts] if option.is_flag else [first, "1", f"{option.opts[-1]}=2"]
+                done = run(*path, *twice, "--help")
+                assert (done.status, "is given 2 times" in done.err) == (2, True), (path, first)
+                tried += 1
+    assert tried > 200
+
+
+def test_the_same_value_twice_and_values_that_look_like_options_pass(run, node):
+    assert run("put", "--ttl", "1h", "--json", "--ttl=1h", "--json", "--", "--ttl", "--ttl").status == 0
+    assert run("get", "--", "--ttl").out == b"--ttl"
 
 
 @pytest.mark.parametrize("words", ["status", "ring key", "check", "plan join", "weight n1 1 --wait"])
@@ -116,10 +140,8 @@ def test_a_former_members_address_names_its_cluster_unless_another_has_it_now(ru
     assert written_to("c", down) == [other]
 
 
-@pytest.mark.parametrize("words", ["delete key", "leave n1", "compact", "demote --yes", "mirror --to 127.0.0.1:1"])
-def test_if_none_lists_it_only_reads_are_served(run, node, down, words):
+@pytest.mark.parametrize("words", ["get key", "delete key", "leave n1", "demote --yes", "mirror --to 127.0.0.1:1"])
+def test_if_none_lists_it_the_command_is_refused(run, node, down, words):
     run("put", "key", "value")
     done = run(*words.split(), "--at", node.address, "--at", down, "--timeout", "2")
     assert (done.status, f"the last --at, {down}, does not respond" in done.err) == (6, True)
-    done = run("get", "key", "--at", node.address, "--at", down)
-    assert (done.out, "may be from another cluster" in done.err) == (b"value", True)

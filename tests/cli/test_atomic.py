@@ -68,3 +68,16 @@ def test_atomic_keys_are_deleted_by_prefix(client: Client, run: Command) -> None
 )
 def test_options_of_the_other_kind_of_key_are_refused(client: Client, run: Command, words: str) -> None:
     assert run(*words.split()).status == Exit.USAGE
+
+
+@pytest.mark.parametrize(
+    "words", ["put f v", "delete f", "delete --prefix f --yes", "delete f --item a", "delete f --items --yes"]
+)
+@pytest.mark.usefixtures("client")
+def test_a_write_with_a_lower_fence_is_refused(run, words):
+    for item in ([], ["--item", "a"]):
+        assert run("put", "f", "v", *item, "--atomic", "--fence", "2").status == 0
+    done = run(*words.split(), "--atomic", "--fence", "1")
+    assert (done.status, "fenced" in done.err) == (4, True)
+    assert run(*words.split(), "--fence", "2").status == 2
+    assert run(*words.split(), "--atomic", "--fence", "2").status == 0

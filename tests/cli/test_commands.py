@@ -273,7 +273,7 @@ def test_several_values_are_shown_in_lines_that_no_value_can_break(node: Node, r
     for value in values:
         run("put", "k", "-", stdin=value)
     _, *lines = run("get", "k").err.splitlines()
-    assert lines[:3] == [r"  milk\n\x1b[2J", r"  \xff\x00", "  caf\u00e9"]
+    assert lines[:3] == [r"  milk\x0a\x1b[2J", r"  \xff\x00", "  caf\u00e9"]
     assert lines[3].endswith("x.. (5.0 kB)")
     assert max(map(len, lines)) <= 80
 

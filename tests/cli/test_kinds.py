@@ -1,7 +1,12 @@
 """The kinds of key look like one store: a miss names the others, and --all covers them."""
 
 import json
+import os
+import pty
 import shlex
+import subprocess
+import sys
+from contextlib import suppress
 
 import pytest
 import redis
@@ -155,3 +160,85 @@ def test_all_reads_and_deletes_every_kind_of_one_name(client, run):
 )
 def test_all_is_refused_beside_an_option_of_one_kind(run, words):
     assert run(*words.split(), "--all").status == 2
+
+
+def fill_databases(cluster):
+    for number in range(16):
+        with redis.Redis.from_url(f"redis://{cluster.nodes[0].redis}/{number}") as database:
+            database.set("user:7", number)
+            database.hset("user:7:cart", "tea", 1)
+            database.set("user:8", number)
+
+
+def test_all_covers_every_redis_database(cluster, run):
+    fill_databases(cluster)
+    assert run("count", "--all", "--prefix", "user:7").out == b"32\n"
+    assert {b"atomic\tuser:7", b"collection:15\tuser:7:cart"} < set(run("scan", "--all").out.splitlines())
+    entries = run("get", "user:8", "--all", "--json").object["entries"]
+    assert [(entry.get("database", 0), entry["value"]) for entry in entries] == [(n, str(n)) for n in range(16)]
+    assert (
+        "15 Redis collections in Redis's databases 1 to 15" in run("delete", "--all", "--prefix", "u", stdin=b"n\n").err
+    )
+    assert run("delete", "--all", "--prefix", "user:7", "--yes").out == b"deleted 32\n"
+    run("delete", "--atomic", "user:8")
+    assert set(hints(run("delete", "--atomic", "user:8"))) == {"dynafast delete --all user:8"}
+    assert run("delete", "--all", "user:8", "--yes").out == b"deleted 15\n"
+    for number in range(16):
+        with redis.Redis.from_url(f"redis://{cluster.nodes[0].redis}/{number}") as database:
+            assert database.keys() == []
+
+
+@pytest.mark.parametrize("verb", ["scan", "count", "delete --yes"])
+def test_a_command_on_a_prefix_names_what_it_has_left_although_it_has_found_keys(cluster, client, run, verb):
+    fill_databases(cluster)
+    client.put("user:7", "x")
+    done = run(*verb.split(), "--prefix", "user:7")
+    name = verb.split()[0]
+    assert (done.status, bool(done.out)) == (0, True)
+    assert hints(done) == [f"dynafast {name} --atomic --prefix user:7", f"dynafast {name} --all --prefix user:7"]
+
+
+def test_kinds_that_it_had_no_time_to_look_for_are_named_too(run, monkeypatch):
+    monkeypatch.setattr("dynafast.cli.kinds.LOOK_S", 0)
+    assert (
+        "left out any ordinary keys, items or counters, atomic items, keys of Redis's" in run("count", "--atomic").err
+    )
+
+
+@pytest.mark.usefixtures("one_of_each")
+def test_a_scan_of_atomic_values_says_that_collections_have_none(run):
+    done = run("scan", "--atomic", "--values")
+    assert (done.object["values_b64"], "left out 1 Redis collection" in done.err) == (["YWRh"], True)
+
+
+def on_terminal(*words):
+    """Return all that a command prints to a terminal."""
+    near, far = pty.openpty()
+    shown = b""
+    with subprocess.Popen([sys.executable, "-m", "dynafast", *words], stdout=far, stderr=far):
+        os.close(far)
+        with suppress(OSError):
+            while piece := os.read(near, 4096):
+                shown += piece
+    os.close(near)
+    return shown.decode().replace("\r\n", "\n").replace("\r\x1b[K", "")
+
+
+@pytest.mark.parametrize(
+    "words", ["scan", "scan --all", "scan --items", "items k", "items k --values", "get k", "get k --all"]
+)
+def test_a_terminal_gets_no_control_characters_and_a_pipe_the_exact_bytes(client, run, words):
+    odd = "é\x1b[2J\x07\r\x9b\u202e"
+    client.put(odd, "x")
+    client.put("k", odd)
+    client.sorted_map("k").put(odd, odd)
+    shown = on_terminal(*words.split())
+    assert "é" in shown
+    assert shown.replace("\n", "").replace("\t", "").isprintable()
+    assert odd[-2:].encode() in run(*words.split()).out
+
+
+def test_on_a_terminal_one_key_is_one_line_and_errors_are_escaped_too(client):
+    client.put(b"a\nb\xff", "x")
+    assert on_terminal("scan") == "a\\x0ab\\xff\n"
+    assert "\\x1b[2J" in on_terminal("scan", "--\x1b[2J")

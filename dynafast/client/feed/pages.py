@@ -92,14 +92,20 @@ class PackedPage(NamedTuple):
     scanned: bool
 
 
+def names_of(stored: bytes) -> tuple[bytes, bytes | None, bool, int]:
+    """Return the `Change.key`, ``item``, ``atomic`` and ``database`` that a stored key stands for."""
+    atomic = stored.startswith(ATOMIC_PREFIX)
+    if names := split_item(stored):
+        return *names, atomic, 0
+    key = stored.removeprefix(ATOMIC_PREFIX)
+    if atomic and key.startswith(DATABASE_PREFIX) and len(key) > len(DATABASE_PREFIX):
+        return key[len(DATABASE_PREFIX) + 1 :], None, atomic, key[len(DATABASE_PREFIX)]
+    return key, None, atomic, 0
+
+
 def change_of(stored: bytes, state: list[Any], cursor: bytes) -> Change:
     """Return the change for a state in a response to STATES."""
-    atomic = stored.startswith(ATOMIC_PREFIX)
-    key, item, database = stored.removeprefix(ATOMIC_PREFIX), None, 0
-    if names := split_item(stored):
-        key, item = names
-    elif atomic and key.startswith(DATABASE_PREFIX) and len(key) > len(DATABASE_PREFIX):
-        database, key = key[len(DATABASE_PREFIX)], key[len(DATABASE_PREFIX) + 1 :]
+    key, item, atomic, database = names_of(stored)
     try:
         if atomic:
             _, value, version, end, fence, collection = state
