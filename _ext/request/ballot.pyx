@@ -31,9 +31,7 @@ from dynafast._ext.request.counting cimport (
     add_vote,
     begin_votes,
     count_votes,
-    hosts_to_agree,
     reaches,
-    seats_to_agree,
 )
 from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot
@@ -71,8 +69,8 @@ cdef class Ballot(Quorum):
             raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
         self.view = table.view
         self.enter_holders()
-        self.wanted = seats_to_agree(self.hosts, table.view.replicas, table.local_view.replicas)
-        self.need = hosts_to_agree(self.hosts, table.local_view.replicas)
+        self.wanted = self.view.quorums.seats_to_agree(self.hosts)
+        self.need = self.view.quorums.hosts_to_agree(self.hosts)
         self.records = [None] * self.count
         return table.enlist_until(self, deadline_ns)
 

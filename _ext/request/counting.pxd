@@ -26,10 +26,19 @@ cdef struct Tally:
     int replicas                    # distinct seats on distinct hosts
 
 
-cpdef int majority(int replicas) noexcept
-cpdef int overlapping(int quorum, int replicas) noexcept
-cpdef int hosts_to_agree(int hosts, int local_replicas) noexcept
-cdef int seats_to_agree(int hosts, int replicas, int local_replicas) noexcept
+cdef class Quorums:
+    cdef readonly int n, r, w
+    cdef readonly object regions
+    cdef readonly SeatMask scope
+    cdef readonly int replicas, usual, local, to_meet_writes, to_serve, smallest_write, held
+    cpdef int seats_to_agree(self, int hosts) noexcept
+    cpdef int hosts_to_agree(self, int hosts) noexcept
+    cpdef bint is_majority(self, unsigned int seats) noexcept
+    cpdef bint agrees(self, votes, int hosts) except -1
+    cdef bint _agrees_in_each_region(self, list votes, int hosts, int wanted) except -1
+
+
+cpdef int majority(int count) noexcept
 cdef int match_seats(const SeatMask *masks, const int *hosts, int count) noexcept
 cdef tuple missing(Tally tally, int wanted, int needed)
 cdef object seats_to_wire(list seats, int replicas)

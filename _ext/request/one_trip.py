@@ -5,6 +5,8 @@ They are plain Python, so that the simulator can replace each of them with a bug
 May not: keep state, send, or store. Every function depends on its arguments alone.
 """
 
+from dynafast._ext.request.counting import Quorums
+
 
 def is_base_current(accepted: int, base: int) -> bool:
     """Whether a seat that has *accepted* this ballot may take a proposal that builds on the state of ballot *base*.
@@ -14,9 +16,9 @@ def is_base_current(accepted: int, base: int) -> bool:
     return accepted <= base
 
 
-def are_majority(own_seats: int, leader_seats: int, replicas: int) -> bool:
+def are_majority(own_seats: int, leader_seats: int, quorums: Quorums) -> bool:
     """Whether the promises of this node and of the leader complete the first phase. The seats are given as bits."""
-    return 2 * (own_seats | leader_seats).bit_count() > replicas
+    return quorums.is_majority(own_seats | leader_seats)
 
 
 def may_leader_vote(acceptances: int) -> bool:

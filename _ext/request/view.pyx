@@ -60,8 +60,7 @@ cdef class View:
 
     Args:
         partitions: number of partitions, a power of two.
-        replicas: the number of seats that each partition has in this view.
-        first_seat: the number of the first of them.
+        quorums: says which seats of each partition the view is about, and decides what is a quorum of them.
 
     Attributes:
         peers: all members.
@@ -69,15 +68,14 @@ cdef class View:
         extras: per partition the targets that serve no seat of it. They get every write, but do not count for quorums.
         orders: per partition one peer for each host, in preference order. Fallbacks are chosen from these.
         own: per partition the seats of this node, as bits.
-        scope: the seats of this view, as bits.
+        scope, replicas: the seats of this view as bits, and their number.
         most: the most distinct hosts that a quorum can need, 1..*replicas*.
     """
 
-    def __cinit__(self, *, Py_ssize_t partitions, int replicas, int first_seat=0):
+    def __cinit__(self, *, Py_ssize_t partitions, Quorums quorums not None):
         if partitions <= 0 or partitions & (partitions - 1):
             raise ValueError(f"the number of partitions must be a power of two, got {partitions}")
-        if not 0 <= first_seat < first_seat + replicas <= SEATS_MAX:
-            raise ValueError(f"a partition has 1 to {SEATS_MAX} seats, got {replicas} from number {first_seat} on")
+        self.quorums = quorums
         self.peers = ()
         self.holders = [()] * partitions
         self.extras = [()] * partitions
@@ -88,9 +86,9 @@ cdef class View:
             raise MemoryError
         self.own_masks = self.masks + SEATS_MAX * partitions
         self.own = [0] * partitions
-        self.scope = ((1 << replicas) - 1) << first_seat
+        self.scope = quorums.scope
         self.shift = 64 - (<object>partitions).bit_length() + 1
-        self.replicas = replicas
+        self.replicas = quorums.replicas
         self.most = 1
 
     def __dealloc__(self):
@@ -143,6 +141,11 @@ cdef class View:
 
     cdef const SeatMask *row(self, Py_ssize_t partition) noexcept:
         return self.masks + SEATS_MAX * partition
+
+
+def count_hosts(peers):
+    """Return on how many distinct hosts some peers run."""
+    return len({(<Peer?>peer).host for peer in peers})
 
 
 cdef tuple _shared(View view, peers):

@@ -104,7 +104,7 @@ def test_a_malformed_state_from_an_agreement_counts_as_none(monkeypatch, malform
     states = []
     for host in stage.hosts:
         host.node.runner.component(reads.FeedReads).read(
-            [ATOMIC_PREFIX + b"lock"], host.node.cluster.view, 2, states.extend
+            [ATOMIC_PREFIX + b"lock"], host.node.cluster.view, host.node.cluster.view.quorums.agrees, states.extend
         )
     stage.sim.wait(lambda: None if len(states) == 3 else "the reads are in flight", invariant="progress")
     assert [state and state[1] for state in states] == [b"holder" if malformed is None else None] * 3

@@ -14,6 +14,7 @@ from dynafast._ext.data.listing import StatePacker
 from dynafast._ext.data.replica import Replica
 from dynafast._ext.data.values import Value, time_left
 from dynafast._ext.dynamodb.values import value_size
+from dynafast._ext.request.counting import Quorums
 from dynafast._ext.request.view import View
 from dynafast._ext.states import StatePage
 from dynafast.storage.interface import Batch
@@ -111,4 +112,4 @@ def test_an_object_key_needs_a_position():
 
 def test_a_view_takes_only_peers():
     with pytest.raises(TypeError, match="expected a Peer"):
-        View(partitions=1, replicas=1).set_row(0, [], [None], [])
+        View(partitions=1, quorums=Quorums(n=1, r=1, w=1)).set_row(0, [], [None], [])

@@ -7,9 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynafast._ext.request.counting import can_agree, distinct_seats, has_seats, majority
+from dynafast._ext.request.counting import Quorums, distinct_seats
 from dynafast._ext.request.view import Peer, View
 
+THREE = Quorums(n=3, r=2, w=2)
 ANSWERS = st.lists(st.tuples(st.integers(0, 4), st.integers(0, 255)), max_size=7)
 
 
@@ -92,7 +93,7 @@ def test_a_peer_knows_its_number_and_whether_it_can_be_asked() -> None:
 
 
 def test_a_row_is_what_was_set_last() -> None:
-    view = View(partitions=8, replicas=3)
+    view = View(partitions=8, quorums=THREE)
     me, second, third = peer(1, me=True), peer(2), peer(3)
     view.set_row(5, [(second, 0b001), (me, 0b110)], [third], [second, me, third])
     assert view.seats(5) == [(second, 0b001), (me, 0b110)]
@@ -107,15 +108,15 @@ def test_a_row_is_what_was_set_last() -> None:
 
 
 def test_a_view_can_be_about_the_seats_of_the_third_region() -> None:
-    view, me = View(partitions=2, replicas=3, first_seat=6), peer(1, me=True)
+    view, me = View(partitions=2, quorums=Quorums(n=3, r=2, w=2, regions=range(2, 3))), peer(1, me=True)
     view.set_row(1, [(me, 1 << 8)], [], [me])
     assert (view.scope, view.own, view.seats(1)) == (0b111_000_000, [0, 256], [(me, 256)])
     with pytest.raises(ValueError, match="1 to 9 seats"):
-        View(partitions=2, replicas=3, first_seat=7)
+        Quorums(n=3, r=2, w=2, regions=range(3, 4))
 
 
 def test_peers_and_quorum_hosts_are_what_was_set_last() -> None:
-    view = View(partitions=1, replicas=2)
+    view = View(partitions=1, quorums=Quorums(n=2, r=2, w=2))
     assert (view.peers, view.most, view.replicas) == ((), 1, 2)
     view.set_peers([peer(1), peer(2)], 2)
     assert ([it.number for it in view.peers], view.most) == ([1, 2], 2)
@@ -124,36 +125,14 @@ def test_peers_and_quorum_hosts_are_what_was_set_last() -> None:
 @pytest.mark.parametrize("partitions", [0, -1, 3, 12])
 def test_the_number_of_partitions_is_a_power_of_two(partitions: int) -> None:
     with pytest.raises(ValueError, match="power of two"):
-        View(partitions=partitions, replicas=3)
+        View(partitions=partitions, quorums=THREE)
 
 
 def test_rows_out_of_range_and_too_many_holders_are_refused() -> None:
-    view = View(partitions=2, replicas=3)
+    view = View(partitions=2, quorums=THREE)
     for partition in (-1, 2):
         with pytest.raises(IndexError):
             view.set_row(partition, [], [], [])
     with pytest.raises(ValueError, match="more than 9"):
         view.set_row(0, [(peer(number), 1) for number in range(10)], [], [])
     assert view.holders == [(), ()]
-
-
-@pytest.mark.parametrize(
-    ("votes", "hosts", "replicas", "expected"),
-    [
-        ([(0, 0o11), (1, 0o22)], 3, 6, True),  # two keepers of an empty region
-        ([(0, 0o33)], 2, 6, False),  # four seats, but on one disk
-        ([(0, 1), (1, 2), (2, 4)], 4, 6, False),  # most hosts, but only one region
-        ([(0, 0o11), (1, 0o22), (2, 0o44)], 6, 9, False),  # the same, although it keeps the seats of another
-        ([(0, 0o7), (1, 0o70)], 3, 9, True),  # two regions with one host each
-    ],
-)
-def test_an_agreement_needs_most_seats_on_most_hosts(votes, hosts, replicas, expected):
-    assert can_agree(votes, hosts, replicas, 3) is expected
-
-
-@given(st.lists(st.tuples(st.integers(0, 4), st.integers(1, 31))), st.integers(1, 5), st.integers(0, 3))
-def test_without_regions_that_is_the_stricter_rule(votes, hosts, spare):
-    replicas = hosts + spare
-    assert can_agree(votes[:20], hosts, replicas, replicas) == has_seats(
-        votes[:20], majority(replicas), hosts, replicas
-    )

@@ -15,7 +15,6 @@ responding.
 from collections import defaultdict
 from dataclasses import dataclass
 
-from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster.state import ClusterState
@@ -114,8 +113,8 @@ class LinkProgress:
 
     def can_spare(self, peer: Peer) -> bool:
         """Whether every key has its usual quorums without the host of *peer*."""
-        view, facts = self._cluster.view if peer.remote else self._cluster.local_view, self._cluster.facts
-        if view.most <= max(facts.read_quorum, facts.write_quorum, majority(view.replicas)):
+        view = self._cluster.view if peer.remote else self._cluster.local_view
+        if view.most <= max(view.quorums.usual, view.quorums.seats_to_agree(view.replicas)):
             return False
         return all(other.usable for other in view.peers if other.host != peer.host)
 

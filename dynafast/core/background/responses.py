@@ -1,8 +1,13 @@
-"""Gathers the responses of several nodes. `BackgroundRunner.ask_all` sends the requests."""
+"""Gathers the responses of several nodes.
 
-from collections.abc import Callable
+`BackgroundRunner.ask_all` sends one request to each node, and keeps their `Responses`. `gather` is for a step that may
+have several requests for one node, and that ends as soon as it has a quorum.
+"""
+
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, cast
+from functools import partial
+from typing import Any, Generic, cast
 
 from dynafast._ext.request.view import Peer
 from dynafast.errors import DynafastError
@@ -51,3 +56,32 @@ class Responses(Generic[R]):
     def problem(self) -> str | None:
         """The first error, with the name of its node."""
         return next((f"{peer.name}: {error}" for peer, error in self.errors.items()), None)
+
+
+Send = Callable[[Respond[Any]], None]  # sends a request, and passes its outcome to the given function
+
+
+def gather(asks: Sequence[tuple[Send, Respond[Any]]], *, until: Callable[[], bool], done: Callable[[], None]) -> None:
+    """Send all requests, and pass the outcome of each to the function beside it.
+
+    Call *done* once: when all have ended, or as soon as *until* holds. Later outcomes are dropped.
+    """
+    # This node may respond to itself at once. The extra 1 keeps the step open until all requests are sent.
+    awaited = len(asks) + 1
+    is_sending = True
+
+    def take(heard: Respond[Any], result: object, error: DynafastError | None) -> None:
+        if awaited:
+            heard(result, error)
+            advance()
+
+    def advance() -> None:
+        nonlocal awaited
+        awaited = 0 if not is_sending and until() else awaited - 1
+        if not awaited:
+            done()
+
+    for send, heard in asks:
+        send(partial(take, heard))
+    is_sending = False
+    advance()

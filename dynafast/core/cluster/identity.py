@@ -12,6 +12,7 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.clock import from_ms, to_ms
 from dynafast._ext.codec import dumps, loads
 from dynafast._ext.data.seat_rows import difference
+from dynafast._ext.request.counting import Quorums
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.seats import repack
 from dynafast.errors import PeerProtocolError, StoreFormatError
@@ -70,14 +71,19 @@ class ClusterFacts:
         return self.replicas // self.region_count
 
     @property
-    def local_quorum(self) -> int:
-        """How many seats of its own region a quorum over all regions must include."""
-        return max(self.local_replicas // 2 + 1, self.read_quorum, self.write_quorum)
+    def quorums(self) -> Quorums:
+        """The quorums among the seats of all regions."""
+        return Quorums(n=self.local_replicas, r=self.read_quorum, w=self.write_quorum, regions=range(self.region_count))
 
-    @property
-    def seats_to_serve(self) -> int:
-        """How many of its seats a region needs to serve by itself. Retries and backups must meet every write."""
-        return max(self.local_quorum, self.local_replicas - self.write_quorum + 1)
+    def quorums_in(self, region: int) -> Quorums:
+        """Return the quorums with which the hosts of a region serve by themselves."""
+        return Quorums(
+            n=self.local_replicas,
+            r=self.read_quorum,
+            w=self.write_quorum,
+            regions=range(region, region + 1),
+            is_local=bool(self.regions),
+        )
 
     def region_of(self, zone: str) -> int:
         """Return the number of the region with whose name a member's zone begins."""

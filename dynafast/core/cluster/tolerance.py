@@ -8,9 +8,10 @@ May not: keep state, or do I/O.
 
 from collections import Counter
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import NamedTuple
 
-from dynafast._ext.request.counting import can_agree, shortfall
+from dynafast._ext.request.counting import Quorums
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.placement import Member
 from dynafast.core.cluster.regions import group_seats
@@ -43,14 +44,16 @@ def tolerance_of(members: Collection[Member], facts: ClusterFacts) -> Tolerance:
     for group in group_seats(facts, targets, {}):
         for rank, seat in enumerate(group.seats):
             seats[group.targets[rank if rank < len(group.targets) else 0]] += 1 << seat
-    quorum = max(facts.read_quorum, facts.write_quorum)
     ordinary: list[int | None] = []
     for region, local in enumerate(targets):
-        scope = sum(1 << seat for seat in facts.seats_in(region))
-        masks = [seats[id] & scope for id in local]
-        ordinary.append(_survived(masks, lambda up, count: not shortfall(up, quorum, count)) if local else None)
-    atomic = _survived(seats.values(), lambda up, count: can_agree(up, count, facts.replicas, facts.local_replicas))
-    return Tolerance(atomic, ordinary)
+        quorums = facts.quorums_in(region)
+        masks = [seats[id] & quorums.scope for id in local]
+        ordinary.append(_survived(masks, partial(_serves, quorums)) if local else None)
+    return Tolerance(_survived(seats.values(), facts.quorums.agrees), ordinary)
+
+
+def _serves(quorums: Quorums, votes: Votes, hosts: int) -> bool:
+    return quorums.shortfall(votes, quorums.usual, hosts) is None
 
 
 def _survived(masks: Collection[int], is_quorum: Callable[[Votes, int], bool]) -> int:

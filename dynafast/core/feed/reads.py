@@ -15,16 +15,16 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 from dynafast import messages
 from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided
 from dynafast._ext.data.feed import atomic_state, recalls, state_of
 from dynafast._ext.data.record import Record
-from dynafast._ext.request.counting import has_seats, majority
 from dynafast._ext.request.settle import settle
-from dynafast._ext.request.view import Peer, View
+from dynafast._ext.request.view import Peer, View, count_hosts
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.responses import Respond
+from dynafast.core.background.responses import Respond, Send, gather
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.polls import RETRY, FeedPolls
@@ -50,6 +50,7 @@ RESPONSE_MS = 2000
 
 State = list[object]  # as STATES returns it
 Votes = dict[int, int]  # host -> the seats that it has stated, as bits
+IsQuorum = Callable[[Iterable[tuple[int, int]], int], bool]  # a method of `Quorums`
 
 
 @dataclass(slots=True)
@@ -107,15 +108,17 @@ class FeedReads(RequestHandler):
             self._count -= 1
             connection.reply(id, {"node": self.cluster.own.id, "states": states})
 
-        self.read(request.keys, self.cluster.view, 0, reply)
+        self.read(request.keys, self.cluster.view, self.cluster.view.quorums.agrees, reply)
 
-    def read(self, keys: list[bytes], view: View, quorum: int, done: Callable[[list[State | None]], None]) -> None:
-        """Read stored keys from a majority of the seats in *view*, or from a larger *quorum*. Call *done* with them."""
+    def read(
+        self, keys: list[bytes], view: View, is_heard: IsQuorum, done: Callable[[list[State | None]], None]
+    ) -> None:
+        """Read stored keys from so many seats of *view* that *is_heard* holds. Call *done* with their states."""
 
         def padded(states: list[State | None]) -> None:
             done(states + [None] * (len(keys) - len(states)))
 
-        self.runner.admission.run(lambda: _Read(self, view, quorum, padded).begin(keys), awaited=True)
+        self.runner.admission.run(lambda: _Read(self, view, is_heard, padded).begin(keys), awaited=True)
 
     def confirm(self, peer: Peer, request: messages.Confirm, done: Respond[Confirmations]) -> None:
         """Send CONFIRM to a node, which may be this one."""
@@ -219,16 +222,15 @@ class FeedReads(RequestHandler):
 class _Read:
     """One STATES. It compares the replicas, then resolves the keys on which they differ, and calls *done* once."""
 
-    def __init__(self, handler: FeedReads, view: View, quorum: int, done: Callable[[list[State | None]], None]) -> None:
+    def __init__(
+        self, handler: FeedReads, view: View, is_heard: IsQuorum, done: Callable[[list[State | None]], None]
+    ) -> None:
         self._handler, self._cluster, self._done = handler, handler.cluster, done
-        self._view, self._replicas = view, view.replicas
-        self._held = self._cluster.seats_held(view)
-        self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
+        self._view = view
+        self._are_heard = is_heard
         self._epoch = self._cluster.replica.epoch  # the lowest GC epoch in which one of the records was read
         self._keys: list[_ReadKey] = []
         self._open: list[_ReadKey] = []  # those for which this phase waits
-        self._awaited = 0  # responses in this phase
-        self._resolving = self._over = False
 
     def begin(self, keys: list[bytes]) -> None:
         """Read this node's records, and have the other seats compare theirs."""
@@ -241,27 +243,29 @@ class _Read:
             key = object_key(self._handler.runner.requests.position(name), name)
             partition = cluster.partition_of(key)
             holders = self._view.holders[partition]
-            one = _ReadKey(key, holders, len({peer.host for peer in holders}), ABSENT, ABSENT)
+            one = _ReadKey(key, holders, count_hosts(holders), ABSENT, ABSENT)
             self._keys.append(one)
             with suppress(StoreError):  # the other seats may be enough
                 one.own = one.merged = self._own_record(key)
                 size += one.own.size()
                 readable.append((one, cluster.view.own[partition]))
         self._open = self._keys[:]
-        asks = _by_peer((peer, one) for one in self._keys for peer in one.holders if not peer.me)
-        self._awaited = len(asks) + 1
-        for peer, some in asks.items():
+        asks: list[tuple[Send, Respond[Confirmations]]] = []
+        for peer, some in _by_peer((peer, one) for one in self._keys for peer in one.holders if not peer.me).items():
             request = messages.Confirm(self._epoch, [(one.key, one.own.digest()) for one in some])
-            self._handler.confirm(peer, request, partial(self._compared, peer, some))
+            asks.append((partial(self._handler.confirm, peer, request), partial(self._compared, peer, some)))
         own: Confirmations = self._epoch, [(seats, True) for _, seats in readable]
-        self._handler.after_sync(partial(self._compared, cluster.me, [one for one, _ in readable], own, None))
+
+        def confirm_own(respond: Respond[Confirmations]) -> None:
+            self._handler.after_sync(partial(respond, own, None))
+
+        asks.append((confirm_own, partial(self._compared, cluster.me, [one for one, _ in readable])))
+        gather(asks, until=lambda: not self._open, done=self._resolve)
 
     def _own_record(self, key: bytes) -> Record:
         return self._cluster.replica.read(key) or ABSENT
 
     def _compared(self, peer: Peer, keys: list[_ReadKey], response: Confirmations | None, _error: object) -> None:
-        if self._resolving:
-            return
         epoch, rows = response or (0, [])
         for one, (seats, result) in zip(keys, rows, strict=False):
             if not seats or result is False or one.state is not None:
@@ -278,14 +282,10 @@ class _Read:
             self._vote(one.heard, peer, seats)
             if record is one.merged or record.digest() == one.merged.digest():
                 self._vote(one.synced, peer, seats)
-        self._awaited -= 1
         self._open = [one for one in self._open if not self._conclude(one) and not self._is_heard(one)]
-        if not self._open or not self._awaited:
-            self._resolve()
 
     def _resolve(self) -> None:
         """Write back the ordinary keys that no majority has, and have agreements decide the atomic ones."""
-        self._resolving = True
         behind, undecided, size = [], [], 0
         for one in self._keys:
             if one.state is not None:
@@ -297,34 +297,29 @@ class _Read:
                 behind.append(one)
                 size += one.merged.size()
         self._open = behind + [one for _, one in undecided]
-        writes, agreements = _by_peer((peer, one) for one in behind for peer in one.holders), _by_peer(undecided)
-        self._awaited = len(writes) + len(agreements) + 1
-        for peer, some in writes.items():
-            request = messages.Confirm(self._epoch, [(one.key, one.merged.encode()) for one in some])
-            self._handler.confirm(peer, request, partial(self._written, peer, some))
-        for peer, some in agreements.items():
-            self._handler.settle(peer, messages.Settle([one.key for one in some]), partial(self._settled, some))
-        self._advance()
+        asks: list[tuple[Send, Respond[Any]]] = []
+        for peer, some in _by_peer((peer, one) for one in behind for peer in one.holders).items():
+            write = messages.Confirm(self._epoch, [(one.key, one.merged.encode()) for one in some])
+            asks.append((partial(self._handler.confirm, peer, write), partial(self._written, peer, some)))
+        for peer, some in _by_peer(undecided).items():
+            agreement = messages.Settle([one.key for one in some])
+            asks.append((partial(self._handler.settle, peer, agreement), partial(self._settled, some)))
+        gather(asks, until=self._is_resolved, done=lambda: self._done([one.state for one in self._keys]))
 
     def _written(self, peer: Peer, keys: list[_ReadKey], response: Confirmations | None, _error: object) -> None:
         for one, (seats, result) in zip(keys, response[1] if response else [], strict=False):
             if seats and result is True and one.state is None:
                 self._vote(one.synced, peer, seats)
                 self._conclude(one)
-        self._advance()
 
     def _settled(self, keys: list[_ReadKey], response: list[State | None] | None, _error: object) -> None:
         if response is not None:
             for one, state in zip(keys, response, strict=True):
                 is_valid = messages.fits(state, messages.AtomicState)
                 one.state = state if is_valid else None
-        self._advance()
 
-    def _advance(self) -> None:
-        self._awaited -= 1
-        if not self._over and (not self._awaited or all(one.state is not None for one in self._open)):
-            self._over = True
-            self._done([one.state for one in self._keys])
+    def _is_resolved(self) -> bool:
+        return all(one.state is not None for one in self._open)
 
     def _conclude(self, one: _ReadKey) -> bool:
         """Give a key its state if a majority has synced it. Return whether it has one."""
@@ -335,10 +330,10 @@ class _Read:
         return one.state is not None
 
     def _is_majority(self, one: _ReadKey, votes: Votes) -> bool:
-        return has_seats(votes.items(), majority(self._replicas), one.hosts, self._held)
+        return self._view.quorums.agrees(votes.items(), one.hosts)
 
     def _is_heard(self, one: _ReadKey) -> bool:
-        return has_seats(one.heard.items(), self._quorum, one.hosts, self._held)
+        return self._are_heard(one.heard.items(), one.hosts)
 
     def _vote(self, votes: Votes, peer: Peer, seats: int) -> None:
         votes[peer.host] = votes.get(peer.host, 0) | seats & self._view.scope

@@ -7,10 +7,8 @@ available if they are so in this node's region.
 from collections import Counter
 from collections.abc import Collection
 
-from dynafast._ext.request.counting import can_agree, shortfall
-from dynafast._ext.request.view import Peer
+from dynafast._ext.request.view import Peer, View, count_hosts
 from dynafast.core.background.runner import BackgroundRunner, Component
-from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 
@@ -30,23 +28,23 @@ class _Voters:
         """Return the votes that a partition's own replicas can cast."""
         return [(peer.host, bits) for peer, bits in seats if peer in self._peers]
 
-    def have_quorum(self, seats: Seats, vacant: tuple[int, ...], quorum: int, most: int) -> bool:
+    def have_quorum(self, seats: Seats, vacant: tuple[int, ...], quorum: int, view: View) -> bool:
         """Whether the replicas make a quorum, with another host as the fallback for each missing one.
 
-        *vacant* has the bits of `ClusterState.vacancies`, and *most* is `View.most`.
+        *vacant* has the bits of `ClusterState.vacancies`.
         """
         hosts = {peer.host for peer, _ in seats}
         missing = [bits for peer, bits in seats if peer not in self._peers]
         spread = len(hosts)
         if sum(bits for _, bits in seats).bit_count() < quorum:
             missing += vacant
-            spread = max(spread, min(most, spread + len(vacant)))
+            spread = max(spread, min(view.most, spread + len(vacant)))
         fallbacks = zip(self._hosts - hosts, missing, strict=False)
-        return shortfall([*self.votes(seats), *fallbacks], quorum, spread) is None
+        return view.quorums.shortfall([*self.votes(seats), *fallbacks], quorum, spread) is None
 
-    def have_majority(self, seats: Seats, facts: ClusterFacts) -> bool:
+    def have_majority(self, seats: Seats, view: View) -> bool:
         """Whether the replicas can agree."""
-        return can_agree(self.votes(seats), len({peer.host for peer, _ in seats}), facts.replicas, facts.local_replicas)
+        return view.quorums.agrees(self.votes(seats), count_hosts(peer for peer, _ in seats))
 
 
 class Availability(Component):
@@ -77,19 +75,21 @@ class Availability(Component):
         return frozenset(self.cluster.view.seats(partition)), tuple(self.cluster.seats.lost.get(partition, ()))
 
     def _compute(self, readers: _Voters, writers: _Voters) -> Counts:
-        facts, most = self.cluster.facts, self.cluster.local_view.most
+        facts = self.cluster.facts
+        view = self.cluster.view
+        local_view = self.cluster.local_view
         examples = dict(zip(self._layouts, range(facts.partitions), strict=True))
         ordinary, atomic = {"read": 0, "write": 0}, {"read": 0, "write": 0}
         for layout, count in Counter(self._layouts).items():
-            seats = tuple(self.cluster.view.seats(examples[layout]))
-            local = tuple(self.cluster.local_view.seats(examples[layout]))
+            seats = tuple(view.seats(examples[layout]))
+            local = tuple(local_view.seats(examples[layout]))
             vacant = tuple(bits for _, bits in self.cluster.vacancies(examples[layout]))
-            if readers.votes(local) and readers.have_quorum(local, vacant, facts.read_quorum, most):
+            if readers.votes(local) and readers.have_quorum(local, vacant, facts.read_quorum, local_view):
                 ordinary["read"] += count
-            if writers.have_quorum(local, vacant, facts.write_quorum, most):
+            if writers.have_quorum(local, vacant, facts.write_quorum, local_view):
                 ordinary["write"] += count
-            if readers.have_majority(seats, facts):
+            if readers.have_majority(seats, view):
                 atomic["read"] += count
-            if writers.have_majority(seats, facts):
+            if writers.have_majority(seats, view):
                 atomic["write"] += count
         return {"ordinary": ordinary, "atomic": atomic}

@@ -30,7 +30,7 @@ class Readiness:
             return Fault.PARTLY_CUT_OFF.value
         reached = [entry for entry in cluster.local_members() if entry.id != own.id and cluster.peers[entry.id].usable]
         hosts = len({entry.host for entry in (own, *reached)})
-        needed = min(max(cluster.facts.read_quorum, cluster.facts.write_quorum), cluster.local_view.most)
+        needed = min(cluster.local_view.quorums.usual, cluster.local_view.most)
         if hosts < needed:
             return f"a quorum needs {needed} hosts, and this node reaches {hosts}"
         # After a start at a new IP address, DNS caches may hide this node from peers that it can reach itself. Later, a

@@ -22,6 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
+from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
@@ -193,7 +194,7 @@ class Timekeeper(BackgroundTask):
 
     def _majority(self, since_ns: int) -> _Majority | None:
         """Count the votes in the reports that were requested since *since_ns*; None if most hosts have not voted."""
-        most = self._hosts // 2 + 1
+        most = majority(self._hosts)
         ordered = sorted(self._votes(since_ns).values())
         if len(ordered) < most:
             return None
@@ -217,7 +218,7 @@ class Timekeeper(BackgroundTask):
             return
         votes = self._votes(self.runner.now_ns - FRESH_NS)
         ordered = sorted(vote_ms for host, vote_ms in votes.items() if host in self._region)
-        most = len(self._region) // 2 + 1
+        most = majority(len(self._region))
         if len(ordered) >= most:
             self._step(self._within_own_vote(ordered[-most]))
 

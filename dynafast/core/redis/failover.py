@@ -64,7 +64,7 @@ class Failover:
     def _can_serve(self, setting: str) -> bool:
         facts, health = self._cluster.facts, self._health
         if health.fault is Fault.CUT_OFF:  # ordinary keys may need less than a majority
-            return setting == "resp" and health.reached_local_hosts >= max(facts.read_quorum, facts.write_quorum)
+            return setting == "resp" and health.reached_local_hosts >= facts.quorums.usual
         return health.fault is not Fault.CLOCK_AHEAD
 
     @property

@@ -10,8 +10,7 @@ from dynafast.copies.backups.series import Backups
 from dynafast.copies.sources import StateSource
 from dynafast.core.copies import apply_state
 from dynafast.core.copies.apply import Applier
-from dynafast.core.copies.page_reads import _Page
-from dynafast.sim.bugs.feed import REPORT_W
+from dynafast.sim.bugs.feed import REPORT_W, page_from
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
 
 
@@ -50,7 +49,7 @@ BUGS = {
     "increment-ends-early": bug("increments-with-deletions", around(StateSource, "read", _end_with_changes)),
     "increment-over-a-gap": bug("backup-after-a-gap", around(saving, "_write", _always_an_increment)),
     "increment-caught-up-at-w": bug("increment-beside-a-stale-replica", REPORT_W),
-    "full-backup-by-r": bug("full-backup-with-a-write-quorum-of-one", instead(_Page, "_quorum", lambda _page: 1)),
+    "full-backup-by-r": bug("full-backup-with-a-write-quorum-of-one", page_from(1)),
     "backup-without-hints": bug("backup-before-a-handoff", instead(saving, "_await_hints", skipped())),
     "prune-keeps-older": bug("pruned-chain", during(pruning, "_merge", _OLDER_WINS)),
     # This one lets a run succeed although its backup cannot be restored.

@@ -91,7 +91,7 @@ BUGS = {
     "restore-twice": lowering(
         "restore-arrives-again-without-pages", instead(apply_state, "has_arrived", lambda *_: False)
     ),
-    "apply-at-one-replica": bug("restore-without-majority", instead(apply, "has_seats", lambda *_: True)),
+    "apply-at-one-replica": bug("restore-without-majority", instead(apply._Request, "_is_enough", lambda *_: True)),
     "apply-before-sync": bug("power-cut-after-a-restore", during(Applier, "_load", WITHOUT_SYNC)),
     "ignore-generation": bug("mirror-is-replaced", _UNCHECKED),
     "check-at-leader-only": bug("request-spans-promotion", during(Applier, "_load", _UNCHECKED)),

@@ -165,7 +165,7 @@ def _is_being_filled(process: Process, partition: int) -> bool:
     seats = cluster.facts.seats_in(cluster.region)
     owners = [cluster.peers[owner.node] for seat, owner in cluster.seats.owners[partition].items() if seat in seats]
     held = sum(not peer.remote for peer in owners)
-    is_kept = held < len(owners) and held < cluster.facts.seats_to_serve
+    is_kept = held < len(owners) and held < cluster.facts.quorums.to_serve
     return bool(cluster.facts.regions) and (is_kept or not owners)
 
 

@@ -7,7 +7,6 @@ seat has to move. From then on the result may not fall, until a member goes.
 from functools import lru_cache
 from itertools import combinations
 
-from dynafast._ext.request.counting import can_agree, shortfall
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.state import ClusterState
 from dynafast.sim.checks.history import ViolationError
@@ -78,10 +77,10 @@ def _is_settled(cluster: ClusterState, partition: int) -> bool:
 def survived(seated: Seated, facts: ClusterFacts) -> dict[str, int]:
     """Return how many failed hosts each kind of key survives; -1 if it does not work even with all of them."""
     votes = [(host, seats) for host, (_, seats) in enumerate(seated)]
-    quorum = max(facts.read_quorum, facts.write_quorum)
+    quorums = facts.quorums
     found = {
         "atomic keys": sum(
-            all(can_agree(up, len(votes), facts.replicas, facts.local_replicas) for up in combinations(votes, count))
+            all(quorums.agrees(up, len(votes)) for up in combinations(votes, count))
             for count in range(1, len(votes) + 1)
         )
     }
@@ -89,7 +88,7 @@ def survived(seated: Seated, facts: ClusterFacts) -> dict[str, int]:
         scope = sum(1 << seat for seat in facts.seats_in(region))
         local = [(host, seats & scope) for host, seats in votes if seated[host][0] == region and seats & scope]
         found[f"ordinary keys in the {name}"] = sum(
-            not any(shortfall(up, quorum, len(local)) for up in combinations(local, count))
+            not any(quorums.shortfall(up, quorums.usual, len(local)) for up in combinations(local, count))
             for count in range(1, len(local) + 1)
         )
     return {kind: sizes - 1 for kind, sizes in found.items()}
