@@ -11,6 +11,7 @@ import click
 
 from dynafast import AtomicSortedMap, AtomicValue, Client, GetResult, PutResult, SortedMap
 from dynafast._ext.clock import to_ms
+from dynafast.advice import Blank
 from dynafast.cli.durations import Duration
 from dynafast.cli.kinds import (
     all_option,
@@ -37,6 +38,7 @@ from dynafast.cli.options import (
     read_value,
 )
 from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_text, screen_width
+from dynafast.cli.pasting import cluster_command
 from dynafast.client.atomic import Atomic
 from dynafast.client.kinds import Space, delete_entries, under_name, under_prefix
 from dynafast.wording import key_text, size_text
@@ -100,7 +102,8 @@ def _noun(item: bytes | None) -> str:
 
 
 def _overwrite_command(item: bytes | None) -> str:
-    return "dynafast put --overwrite KEY VALUE" + ("" if item is None else " --item NAME")
+    selection = [] if item is None else ["--item", Blank("NAME")]
+    return cluster_command("put", "--overwrite", Blank("KEY"), Blank("VALUE"), *selection)
 
 
 def write_options(command: Function) -> Function:
@@ -410,8 +413,8 @@ def _show_versions(found: GetResult, item: bytes | None) -> None:
     for version in found.versions:
         click.echo(f"  {_glimpse(version.value, screen_width() - 2)}", err=True)
     print_text(
-        f"To replace them all with one: {_overwrite_command(item)}. To replace just these: get --json shows "
-        "them whole, with the context for put --context.",
+        "To replace just these, get --json shows them whole, with the context for put --context. "
+        f"To replace them all with one: {_overwrite_command(item)}",
         err=True,
     )
 

@@ -5,16 +5,15 @@ go to stderr, and change no exit status.
 """
 
 import os
-import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
 import click
-from click.core import ParameterSource
 
 from dynafast import Client
-from dynafast.cli.addresses import LAST
+from dynafast.advice import Blank
 from dynafast.cli.output import note
+from dynafast.cli.pasting import cluster_command
 from dynafast.client.kinds import Entry, Kind, Space, probe_name, probe_prefix
 from dynafast.wording import count_text
 
@@ -88,12 +87,14 @@ def mention_others_of_name(client: Client, key: bytes, *, but: Kind | None, dele
             continue
         name = _word(key, "KEY")
         if deleting:
-            note(f"dynafast: {sentence}, which this delete does not cover: {_command(deletes.split(), name)}")
+            note(
+                f"dynafast: {sentence}, which this delete does not cover: {cluster_command(*deletes.split(), key=name)}"
+            )
         elif reads is None:
-            note(f"dynafast: {sentence}: redis-cli type {name}")
+            note(f"dynafast: {sentence}, which a Redis client can read")
         else:
             window = ["--window", f"{entry.window:.15g}"] if entry.window else []
-            note(f"dynafast: {sentence}: {_command([*reads.split(), *window], name)}")
+            note(f"dynafast: {sentence}: {cluster_command(*reads.split(), *window, key=name)}")
 
 
 def mention_others_of_prefix(client: Client, prefix: bytes, *, but: Space) -> None:
@@ -109,25 +110,15 @@ def mention_others_of_prefix(client: Client, prefix: bytes, *, but: Space) -> No
         if space in found:
             # For delete, --items means those of one key.
             reaching = ["--all"] if verb == "delete" and "--items" in flags else flags
-            note(f"dynafast: {verb} has left out the {plural} {where}: {_command([verb, *reaching, *selection])}")
+            note(f"dynafast: {verb} has left out the {plural} {where}: {cluster_command(verb, *reaching, *selection)}")
         elif not is_complete:
             unknown.append(plural)
     if unknown:
         plurals = ", ".join(unknown)
-        note(f"dynafast: {verb} has left out any {plurals} {where}: {_command([verb, '--all', *selection])}")
+        note(f"dynafast: {verb} has left out any {plurals} {where}: {cluster_command(verb, '--all', *selection)}")
 
 
 def _word(name: bytes, placeholder: str) -> str:
-    """Return a key as a shell takes it, or the *placeholder* if it is not fit to be printed."""
+    """Return a key as a word of a command, or the *placeholder* if it is not fit to be printed."""
     text = os.fsdecode(name)
-    return shlex.quote(text) if text.isprintable() and len(text) <= NAME_SHOWN_MAX else placeholder
-
-
-def _command(words: list[str], key: str | None = None) -> str:
-    """Return a command line for the cluster of the present command, so that it is safe to paste."""
-    ctx = click.get_current_context()
-    if ctx.get_parameter_source("at") is ParameterSource.COMMANDLINE:
-        words = [*words, "--at", shlex.quote(",".join(ctx.meta.get(LAST + "--at", ctx.params["at"])))]
-    if key is not None:
-        words = [*words, "--", key] if key.lstrip("'").startswith("-") else [*words, key]
-    return " ".join(["dynafast", *words])
+    return text if text.isprintable() and len(text) <= NAME_SHOWN_MAX else Blank(placeholder)

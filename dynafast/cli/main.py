@@ -21,6 +21,7 @@ from click.shell_completion import CompletionItem, shell_complete
 
 from dynafast import __version__
 from dynafast.advice import without_degrade
+from dynafast.cli.completion import COMPLETION_VARIABLE, complete_files_by_default
 from dynafast.cli.output import JSON, print_json, warn
 from dynafast.cli.passwords import without_passwords
 from dynafast.errors import (
@@ -59,8 +60,6 @@ class Exit(IntEnum):
 
 # The errors of an output that cannot be written any more. Any other OSError that reaches `main` is a bug.
 _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
-
-COMPLETION_VARIABLE = "_DYNAFAST_COMPLETE"  # the script of ``dynafast completion`` sets it
 
 
 class _Entry(NamedTuple):
@@ -296,7 +295,7 @@ def _error_object(error: DynafastError, words: Sequence[str]) -> dict[str, objec
 
 
 def _complain(text: str, status: Exit) -> int:
-    click.echo("dynafast: " + "\n".join(" ".join(line.split()) for line in without_tokens(text).splitlines()), err=True)
+    click.echo(f"dynafast: {without_tokens(text)}", err=True)
     return status
 
 
@@ -322,6 +321,7 @@ def _drop_stdout() -> None:
 def _run(argv: Sequence[str]) -> int:
     """Run a subcommand and return its exit status. It does what `click.Group.main` does, which hides a closed pipe."""
     if instruction := os.environ.get(COMPLETION_VARIABLE):
+        complete_files_by_default()
         return shell_complete(cli, {}, "dynafast", COMPLETION_VARIABLE, instruction)
     try:
         # Without *color*, click would drop escape sequences from what goes to a pipe.

@@ -7,6 +7,7 @@ import click
 
 from dynafast.cli.members import short_id
 from dynafast.cli.output import print_table, print_text
+from dynafast.cli.pasting import cluster_command
 from dynafast.hosts import Member, by_host
 from dynafast.protocol import Status
 from dynafast.wording import estimate_text, size_text
@@ -34,8 +35,8 @@ def show_members(members: Sequence[Member], partitions: int, *, all_nodes: bool)
         rows = [[it["name"], it["id"][:digits], it["address"], _state(it), *_usage([it], partitions)] for it in listed]
         print_table(("name", "id", "address", "state", *_USAGE_FIELDS), rows)
     if len(listed) < len(nodes):
-        print_text(f"dynafast status --nodes lists all {len(nodes)} nodes")
-    print_text("keys are rough estimates: dynafast usage --all counts them")
+        print_text(f"to list all {len(nodes)} nodes: {cluster_command('status', '--nodes')}")
+    print_text(f"keys are rough estimates. To count them: {cluster_command('usage', '--all')}")
     differ = len({(node["weight"], node["zone"]) for node in nodes}) > 1
     if has_workers and not all_nodes:
         if differ:

@@ -27,6 +27,7 @@ COLUMN_GAP = "  "
 TEXT_MIN = 8  # characters to which a table shortens a text at most, however narrow the terminal is
 
 Draw = Callable[[str, float | None], None]
+_BEFORE_COMMAND = re.compile(r"(?<=:) (?=dynafast [a-z])")
 _NUMBER = re.compile(r"-|~?\d+(\.\d+)?( [kMGT]?B|[kMG%])?")
 
 
@@ -85,14 +86,18 @@ def shorten(text: str, width: int) -> str:
 
 
 def print_text(text: str, *, indent: str = "  ", err: bool = False) -> None:
-    """Print a text in lines that fit the terminal. All lines but the first begin with *indent*. Words stay whole."""
-    lines = textwrap.wrap(
-        without_passwords(text),
-        screen_width(),
-        subsequent_indent=indent,
-        break_long_words=False,
-        break_on_hyphens=False,
-    )
+    """Print a text in lines that fit the terminal. All lines but the first begin with *indent*.
+
+    Words stay whole. So does a command at the end, which could not be pasted otherwise.
+    """
+    prose, *commands = _BEFORE_COMMAND.split(without_passwords(text), maxsplit=1)
+    width = screen_width()
+    lines = textwrap.wrap(prose, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+    for command in commands:
+        if len(lines[-1]) + len(command) < width:
+            lines[-1] += f" {command}"
+        else:
+            lines.append(indent + command)
     click.echo("\n".join(lines), err=err)
 
 

@@ -356,7 +356,7 @@ def test_status_lists_members_in_aligned_columns_with_dashes_for_the_unknown(nod
         "name  id         address     state  partitions  keys    size  free",
         "n1    00010203c  [::1]:7411  up           1024   ~12  3.5 kB     -",
         "n2    00010203d  [::1]:7411  down            -     -       -     -",
-        "keys are rough estimates: dynafast usage --all counts them",
+        "keys are rough estimates. To count them: dynafast usage --all",
         "",
         "name  id         weight  zone     host",
         "n1    00010203c       1  default  n1",

@@ -64,7 +64,7 @@ def test_the_list_of_commands_imports_no_more_than_the_version_does():
         ("dynafast put k v --tt", ["--ttl"]),
         ("dynafast import --format j", ["jsonl", "json"]),
         ("dynafast certs wrong ro", ["rotate"]),
-        ("dynafast work", []),
+        ("dynafast work", ["file,work"]),
     ],
 )
 def test_words_are_completed(run, monkeypatch, words, expected):

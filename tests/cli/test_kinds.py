@@ -77,7 +77,7 @@ def test_a_read_that_misses_names_the_command_that_finds(run):
         done = run(*words.split())
         assert (done.status, done.out, hints(done)) == (status, out, [f"dynafast {hint}"]), words
         assert follow(run, hints(done)[0]).out == found
-    assert hints(run("get", "user")) == ["redis-cli type user"]
+    assert hints(run("get", "user")) == ["a Redis collection has this name, which a Redis client can read"]
 
 
 @pytest.mark.usefixtures("one_of_each")

@@ -1,0 +1,49 @@
+"""A command that dynafast prints does what its message says when it is pasted into a shell."""
+
+import shlex
+import subprocess
+
+import pytest
+
+from dynafast.access import Level
+from dynafast.advice import Blank, command_line
+from dynafast.cli.output import print_text
+from dynafast.security.authority import AUTHORITY
+from dynafast.testing import Cluster
+from tests.tools import need
+
+WORDS = ["plain", "", "two  spaces", "it's", "back\\slash\\", "\\'", '"$HOME"', "=ls", "~", "#*", "{a,b}", "!x", "ä"]
+
+
+@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+def test_every_shell_passes_the_same_words(shell, tmp_path):
+    need(shell)
+    line = command_line("printf", "%s\\n", *WORDS, Blank("NAME"))
+    done = subprocess.run([shell, "-c", line], capture_output=True, text=True, check=True, cwd=tmp_path)
+    assert done.stdout.splitlines() == [*WORDS, "NAME"]
+
+
+def test_a_command_is_never_wrapped(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "30")
+    command = command_line("dynafast", "certs", "list", "--from", "a  directory with a long name")
+    print_text(f"a sentence that is longer than a line: {command}")
+    assert capsys.readouterr().out == f"a sentence that is longer than\n  a line:\n  {command}\n"
+
+
+def test_an_error_keeps_the_spaces_in_its_command(run, tmp_path):
+    directory = str(tmp_path / "my  keys")
+    create = shlex.split(run("certs", "list", "--from", directory).err.rpartition(": ")[2])
+    issue = shlex.split(run(*create[1:]).out.decode().rpartition(": ")[2])
+    assert issue[-1] == directory
+    assert run(*issue[1:]).status == 0
+
+
+def test_a_hint_has_the_access_of_its_command_but_no_secret(run, tmp_path):
+    with Cluster(1, partitions=4, keys=True) as cluster, cluster.client() as client:
+        client.atomic.put("-it's", "7")
+        token = cluster.authority.token("app", Level.READ)
+        (file := tmp_path / "my token").write_text(token)
+        get = ["get", "--at", f"tls://{cluster.addresses[0]}", "--ca", str(cluster.authority.folder / AUTHORITY)]
+        hint = shlex.split(run(*get, "--token", f"@{file}", "--", "-it's").err.rpartition(": ")[2])
+        assert run(*hint[1:]).out == b"7"
+        assert "--token TOKEN " in run(*get, "--token", token, "--", "-it's").err
