@@ -141,14 +141,14 @@ def test_a_group_begins_again_if_its_draft_is_lost(scripts: Scripts) -> None:
     scripts.held.pop()()
     second.connection.drop()
     scripts.release()
-    assert sorted(pipe.wait(1)[0] for pipe in (first, *others)) == [4, 5, 6]
+    assert [pipe.wait(1)[0] for pipe in (first, *others)] == [4, 5, 6]
 
 
 def test_a_group_begins_again_after_another_write(scripts: Scripts) -> None:
     pipes = at_fourth(scripts)
     assert RedisPipe(pipes[0].member.cluster.members[1], all_atomic=True).ask(b"INCRBY", b"hot", b"100") == 103
     scripts.release()
-    assert sorted(pipe.wait(1)[0] for pipe in pipes) == [104, 105, 106, 107]
+    assert [pipe.wait(1)[0] for pipe in pipes] == [105, 106, 107, 104], "the writer keeps the turn"
 
 
 def test_a_group_shares_the_error_of_its_write(scripts: Scripts) -> None:

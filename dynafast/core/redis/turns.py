@@ -18,6 +18,9 @@ from dynafast.core.redis.steps import Draft, Outcome, Turn
 WAIT_NS = 10_000_000_000
 UNKNOWN = "-UNCERTAIN the write has ended without a response; outcome unknown"
 GROUP_MAX = 64
+# A large group is slow, and so is more easily beaten by other writers. Each conflict shrinks the next group by this
+# factor, which lets groups grow as long as one write in five succeeds, as it does among the groups of a few nodes.
+SHRINKING = 0.85
 # A group that is older takes no further command, so that slow scripts delay no earlier ones for long.
 GROUP_NS = 20_000_000
 
@@ -38,16 +41,15 @@ class _Queue:
         passed: the commands of the group that have passed the draft on, and wait for its outcome.
         draft: what they have made of the key.
         began_ns: when the first of them passed it on.
-        group_max: how many commands a group may have. A large group is slow and easily beaten by other writers, so
-            this doubles with each write that succeeds, and a conflict resets it.
+        group_max: how many commands a group may have. This doubles with each write that succeeds.
         is_writing: whether the draft is being written.
     """
 
     waiting: OrderedDict[Waiter, _Wait] = field(default_factory=OrderedDict)
-    passed: list[Waiter] = field(default_factory=list)
+    passed: dict[Waiter, _Wait] = field(default_factory=dict)
     draft: Draft | None = None
     began_ns: int = 0
-    group_max: int = 1
+    group_max: float = 1
     is_writing: bool = False
 
     @property
@@ -81,6 +83,8 @@ class Turns:
         if key is None:
             return
         queue = self._queues[key]
+        if queue.passed.pop((connection, id), None):
+            return
         had_turn = queue.holder == (connection, id)
         wakes = []
         if had_turn:
@@ -128,16 +132,15 @@ class Turns:
         if len(queue.waiting) == 1 or len(queue.passed) + 1 >= queue.group_max:
             return False
         _, following = islice(queue.waiting.values(), 2)
-        return following.joins and not (queue.passed and now_ns - queue.began_ns > GROUP_NS)
+        return following.joins and not (queue.draft and now_ns - queue.began_ns > GROUP_NS)
 
     def pass_on(self, key: bytes, draft: Draft, now_ns: int) -> None:
         """Give its turn and its draft to the next command. It gets the response to its `PassOn` later."""
         queue = self._queues[key]
-        (connection, id), _ = queue.waiting.popitem(last=False)
-        del self._keys[connection][id]
-        if not queue.passed:
+        waiter, wait = queue.waiting.popitem(last=False)
+        if queue.draft is None:
             queue.began_ns = now_ns
-        queue.passed.append((connection, id))
+        queue.passed[waiter] = wait
         queue.draft = draft
         self._wake([(queue.holder, True)])
 
@@ -151,7 +154,8 @@ class Turns:
     def settle(self, key: bytes, outcome: Outcome | str) -> None:
         """Tell its group the outcome of the write. It keeps the turn."""
         queue = self._queues[key]
-        queue.group_max = min(2 * queue.group_max, GROUP_MAX) if outcome is Outcome.WRITTEN else 1
+        factor = 2 if outcome is Outcome.WRITTEN else SHRINKING
+        queue.group_max = max(1, min(factor * queue.group_max, GROUP_MAX))
         self._wake(self._end_group(queue, outcome))
 
     def _end_group(self, queue: _Queue, outcome: Outcome | str) -> list[tuple[Waiter, object]]:
@@ -159,7 +163,16 @@ class Turns:
         if queue.is_writing:
             queue.is_writing = False
             queue.holder[0].pins -= 1
-        wakes: list[tuple[Waiter, object]] = [(waiter, outcome) for waiter in queue.passed]
-        queue.passed = []
+        passed = queue.passed
+        queue.passed = {}
         queue.draft = None
-        return wakes
+        if outcome is Outcome.BEATEN:
+            # They wait again, ahead of later commands, so that no command is passed over time and again.
+            holder = queue.holder
+            queue.waiting.update(passed)
+            for waiter in (*reversed(passed), holder):
+                queue.waiting.move_to_end(waiter, last=False)
+            return []
+        for connection, id in passed:
+            del self._keys[connection][id]
+        return [(waiter, outcome) for waiter in passed]
