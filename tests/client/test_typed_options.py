@@ -145,7 +145,7 @@ def test_exactly_the_values_that_would_change_their_meaning_are_refused(library)
         kind, value = draw_model(Random(seed), library, 2)
         try:
             unchecked = conversion.reader(kind)(conversion.dump(value))
-        except (TypeError, *conversion.MISFITS):
+        except (TypeError, ValueError):
             continue
         outcome = "stored" if is_stored(kind, value, strict=False) else "refused"
         outcomes[outcome] += 1

@@ -16,7 +16,6 @@ from dynafast.client.typed.generics import alias_value, field_type, is_alias
 from dynafast.client.typed.models import TYPES_MAX_COUNT, count_parts, is_pydantic
 
 Reader = Callable[[bytes], Any]
-MISFITS = (ValueError, msgspec.DecodeError)  # what a reader raises. In msgspec 0.19, the second is no ValueError
 
 _BY_NAME = msgspec.json.Encoder(enc_hook=lambda part: _dump_part(part, by_alias=False))
 _BY_ALIAS = msgspec.json.Encoder(enc_hook=lambda part: _dump_part(part, by_alias=True))
@@ -35,7 +34,7 @@ def stored_reader(kind: Any, read: Reader) -> Reader:
     def read_stored(data: bytes) -> Any:
         try:
             return read(data)
-        except MISFITS:
+        except ValueError:
             return reader(kind, lenient=True)(data)
 
     return read_stored
@@ -116,7 +115,7 @@ def _read_dataclass(kind: Any, data: bytes, *, lenient: bool) -> Any:
     for name in [field.name for field in stored if not field.init and not _is_derived(value, field)]:
         try:
             object.__setattr__(value, name, read(name))
-        except (*MISFITS, TypeError) as error:
+        except (ValueError, TypeError) as error:
             has_it_already = hasattr(value, name) and dump(getattr(value, name)) == bytes(parts[name])
             if not (has_it_already or lenient):
                 raise ValueError(f"{error} in the field {name!r}") from error
@@ -138,7 +137,7 @@ def _read_closest(readers: list[Reader], data: bytes) -> Any:
     for read in readers:
         try:
             values[read] = read(data)
-        except MISFITS as error:
+        except ValueError as error:
             errors.append(str(error))
     if not values:
         raise ValueError("no alternative fits: " + "; ".join(errors))

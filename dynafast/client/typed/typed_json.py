@@ -51,7 +51,7 @@ class TypedJson(Format[Any]):
                     self._kind, value, decoded, screening.find
                 ):
                     return _describe(loss)
-        except conversion.MISFITS as error:
+        except ValueError as error:
             return str(error)
         is_wanted = screening.has_seen_class_change and (self._strict or self._warner.is_due)
         if is_wanted and (change := class_changes.find(value, decoded)):
@@ -82,7 +82,7 @@ class TypedJson(Format[Any]):
         """Whether the further members of *extended* leave the decoded value as it is without them."""
         try:
             readings = [self._as_read(data) for data in (plain, extended, plain)]
-        except conversion.MISFITS:
+        except ValueError:
             return False
         return readings[0] == readings[1] or _agrees(*(json.loads(data, parse_constant=str) for data in readings))
 
