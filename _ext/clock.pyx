@@ -61,7 +61,7 @@ cdef class Clock:
 
     def __init__(self, *, uint64_t saved, int64_t steady_ms, store):
         self.last = self.saved = saved
-        # Earlier releases save no steady time, and leave an outdated one alone.
+        # A store that was last written before release 0.2.0 has no steady time, or an outdated one.
         self.steady_ms = max(
             steady_ms or <int64_t>time_to_ms(saved) - LEASE_MS, <int64_t>time_to_ms(saved) - LEASE_MS - MAX_OFFSET, 0
         )

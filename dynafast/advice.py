@@ -52,7 +52,7 @@ def lacks_primaries(error: UnavailableError) -> bool:
     return lack_in(error.details).lacks == "primaries"
 
 
-def lacks_own_replica(_message: str, details: Mapping[str, Any]) -> bool:
+def lacks_own_replica(details: Mapping[str, Any]) -> bool:
     """Whether an unavailable get says that only fallbacks have responded."""
     return details.get("needed") == 1 and lack_in(details).lacks == "primaries"
 

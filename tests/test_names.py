@@ -28,7 +28,7 @@ RETIRED = [
     (r"withdr[ae]wn?s?", "revoke", 51),
     (r"fencing numbers?", "fencing token", 1),
     (r"stor(y|ies)", "scenario", 179),
-    (r"broken rules?", "injected bug", 6),
+    (r"broken rules?", "injected bug", 4),
     (r"live page", "dashboard", 2),
     (r"c[ao]mes? to rest", "converge", 12),
     (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 64),

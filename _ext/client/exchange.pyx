@@ -617,7 +617,7 @@ cdef bint _are_replicas_dead(Exchange exchange) except -1:
     """Whether a get has reached only fallbacks while nodes are known to be down. A delete then writes at once."""
     if exchange.request.op != GET or exchange.core.ring is None or not exchange.core.ring.dead:
         return False
-    return lacks_own_replica(str(exchange.failure), exchange.failure.details)
+    return lacks_own_replica(exchange.failure.details)
 
 
 cdef object _outcome(Exchange exchange, failure):

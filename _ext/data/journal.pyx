@@ -8,13 +8,13 @@ A wrong tree is dangerous, since equal roots skip repairs and permit drops. So w
 
 * RocksDB can lose the unsynced end of one WAL and keep the next one. A gap in the numbers shows that. Entries are
   deleted only once their checkpoints are durable, since the gap would go with them.
-* An earlier release writes records without entries. The header's boot counter shows that one has opened the store.
+* ``dynafast reset-clock`` writes records without entries. The header's boot counter shows that it has opened the store.
 * The deltas of a refused batch are taken back.
 * A tree that is dropped or rebuilt invalidates its checkpoint, no later than the first write that it does not see.
 
 The `Pieces` of a tree's large leaves are part of its checkpoint, and writes to these leaves are logged with their keys.
 
-Keys in `Family.MERKLE`, all numbers big-endian. They are longer than any key that an earlier release trusts there::
+Keys in `Family.MERKLE`, all numbers big-endian::
 
     "header"                boot, first entry, last entry that the index covers (8 bytes each)
     "c" partition (4)       last entry included (8), `MerkleTree.dump`, `Pieces.dump`; nothing for an empty tree

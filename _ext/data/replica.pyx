@@ -51,7 +51,7 @@ cdef inline int _check_successor(Record held, Record record, bint atomic) except
 cdef inline bint _lowers_rank(Record held, Record record) noexcept:
     """Whether *record* lacks the highest rank or floor of *held*, so that a later write could rank below it.
 
-    That cannot stop the node: the restores of earlier releases do it, and their records may arrive at any time.
+    That cannot stop the node: a store may hold such a record from a restore by release 0.3.0, and send it on.
     """
     cdef uint64_t top = 0, floor = 0
     cdef const Version *dot

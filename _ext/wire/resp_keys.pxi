@@ -217,7 +217,7 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
         return _fail(conn, id, code, message, details, conn.kinds[id & SLOT_MASK] == PLAIN_SET)
     if code == "conflict" and request.version is not None:
         return _on_conflict(conn, id)
-    has_only_fallbacks = code == "unavailable" and lacks_own_replica(message, details)
+    has_only_fallbacks = code == "unavailable" and lacks_own_replica(details)
     if has_only_fallbacks and request.overwrite and conn.handler.may_be_split():
         if injected("del-needs-a-replica"): return _fail(conn, id, code, message, details, False)
         conn.begin_request()                # `_on_found` settles a request, and so does the caller

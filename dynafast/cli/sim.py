@@ -33,8 +33,7 @@ from dynafast.web.player import player
 FAILED = 1
 SEED_MAX = 2**32
 AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
-RULE_ALIASES = {"repeat-put": "unmarked-repeat"}
-REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "plants", "as_json"}
+REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "as_json"}
 EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules", "regions"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 
@@ -88,13 +87,10 @@ class _ScenarioName(click.Choice[str]):
 )
 @click.option(
     "--injected-bugs",
-    "--broken-rules",
     "hunts",
     is_flag=True,
     help="Inject each bug in turn, and print whether it is caught.",
 )
-@click.option("--plant", "plants", multiple=True, hidden=True)  # an alias of --break
-@click.option("--canaries", is_flag=True, hidden=True)  # an alias of --broken-rules
 @click.option(
     "--scenario",
     type=_ScenarioName(),
@@ -129,8 +125,6 @@ def sim(
     rules: Path | None,
     check_rules: Path | None,
     hunts: bool,
-    plants: tuple[str, ...],
-    canaries: bool,
     scenario: str | None,
     combine: bool,
     explore: bool,
@@ -148,9 +142,8 @@ def sim(
 
     With --explore, each seed is one schedule, and 10,000 are run unless you pass --count or --minutes.
     """
-    broken = frozenset(RULE_ALIASES.get(name, name) for name in (*broken_rules, *plants))
+    broken = frozenset(broken_rules)
     workloads = [name for name, is_on in flags.items() if is_on]
-    hunts = hunts or canaries
     if "dynamodb" in workloads and not HAS_GATEWAY:
         raise ConfigError("--dynamodb needs the extra dynamodb: pip install '.[dynamodb]' in a checkout")
     for path in (trace, html, rules):

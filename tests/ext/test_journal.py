@@ -117,13 +117,6 @@ def test_what_a_corrupt_entry_leaves_in_doubt_is_rebuilt(prefix: bytes, ready: i
     assert set(replica.gc.index.items()) == {key(1000)}
 
 
-def test_no_key_looks_like_a_tree_to_an_earlier_release() -> None:
-    """After a clean stop, it takes every key that is a partition's number for that partition's tree."""
-    disk = Disk()
-    checkpoint(filled(disk, 20))
-    assert min(int.from_bytes(found, "big") for found in stored(disk, Family.MERKLE)) >= 2**16
-
-
 def test_a_refused_write_leaves_tree_and_index_as_they_were() -> None:
     disk = Disk()
     replica = filled(disk, 20)

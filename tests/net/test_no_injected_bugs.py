@@ -43,7 +43,7 @@ def test_only_the_simulator_can_reach_the_switches():
     assert not any(hasattr(module, name) for module in (bugs, invariants) for name in ("active", "_enforced"))
 
 
-@pytest.mark.parametrize("flag", ["--injected-bugs", "--broken-rules", "--bug"])
+@pytest.mark.parametrize("flag", ["--injected-bugs", "--bug"])
 def test_serve_has_no_flag_of_the_simulator(flag, tmp_path, capsys):
     assert main(["serve", "--data", str(tmp_path), flag, "ack-before-w"]) == 2
     assert flag in capsys.readouterr().err

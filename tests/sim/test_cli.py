@@ -26,13 +26,6 @@ def test_a_run_ends_with_one_line_that_says_how_it_went() -> None:
     assert {"nodes=5", "ops=100", "faults=none"} <= set(lines)
 
 
-def test_hidden_aliases_act_as_the_flags_they_stand_for() -> None:
-    small = ("--seed", "3", "--ops", "20", "--nodes", "3", "--faults", "none")
-    assert call(*small, "--plant", "repeat-put").output == call(*small, "--break", "unmarked-repeat").output
-    assert "--html shows one run" in call("--canaries", "--html", "page.html").output
-    assert "--plant" not in call("--help").output
-
-
 def test_json_is_one_object() -> None:
     result = call("--seed", "3", "--ops", "100", "--json", "--faults", "network")
     found = json.loads(result.output)

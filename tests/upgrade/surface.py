@@ -130,9 +130,11 @@ def signature_of(function: Any) -> dict[str, Any]:
 
 
 def _command(path: str, command: click.Command) -> Iterator[tuple[str, dict[str, Any]]]:
-    arguments = [param.name for param in command.params if isinstance(param, click.Argument)]
-    required = [param.opts[0] for param in command.params if param.required]
-    yield path, {"arguments": arguments, "required": required}
+    # Programs know an argument only by its position.
+    arguments = [param for param in command.params if isinstance(param, click.Argument)]
+    positions = {param.name: f"argument {number}" for number, param in enumerate(arguments, 1)}
+    required = [positions.get(param.name, param.opts[0]) for param in command.params if param.required]
+    yield path, {"arguments": list(positions.values()), "required": required}
     for param in command.params:
         if isinstance(param, click.Option):
             facts: dict[str, Any] = {"takes a value": not (param.is_flag or param.count)}

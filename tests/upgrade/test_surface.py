@@ -16,6 +16,8 @@ LAST_RELEASE = SAVED / "0.5.0"
 INTENDED_BREAKS = {
     # The manual has these words, but not these methods of tuples.
     *(f"dynafast.{kind}.{name}" for kind in ("GetResult", "PutResult") for name in ("count", "index")),
+    # These were former names.
+    "dynafast sim --broken-rules",
     # These spell out the keywords that they took as ``**options``.
     "dynafast.TypedAtomic.lock",
     "dynafast.AsyncTypedAtomic.lock",
