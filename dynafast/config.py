@@ -256,7 +256,7 @@ OPTIONS = {
         "|".join(SOCKETS),
         "Network I/O. The reactor is faster but Linux-only; auto: the fastest available.",
     ),
-    "keys": Option(
+    "certs": Option(
         _folder,
         "DIR",
         "Certificate directory, from dynafast certs node: enables TLS and tokens.",
@@ -272,12 +272,6 @@ OPTIONS = {
     "w": Option(_replicas, "W", "For a new cluster: replicas that must store a put.", "a majority"),
 }
 SETTINGS = tuple(OPTIONS)
-_PREFERRED = {"keys": "certs"}  # a setting -> the name that help and the manual use for it
-
-
-def names_of(setting: str) -> tuple[str, ...]:
-    """Return the names of a setting for flags, variables and files, the preferred one first."""
-    return (_PREFERRED[setting], setting) if setting in _PREFERRED else (setting,)
 
 
 def _check_fields(config: "NodeConfig | ClusterConfig | ClusterWish") -> None:
@@ -399,8 +393,8 @@ class NodeConfig:
     feed: str | None = None  # the retention of the change feed's log, for `duration_s`; None: no log
     feed_size: int = 1024  # MiB of that log; beyond it, the oldest entries go early
     sockets: Literal["auto", "reactor", "streams"] = "auto"  # auto: the reactor on Linux, else streams
-    keys: Path | None = None  # the folder that ``dynafast keys node`` has made; None: no encryption, no access control
-    trusted_network: bool = False  # whether callers without keys have all rights, from other machines too
+    certs: Path | None = None  # the directory from ``dynafast certs node``; None: no encryption, no access control
+    trusted_network: bool = False  # whether callers without credentials have all rights, from other machines too
     if_removed: Literal["fail", "halt", "idle"] = "fail"
 
     def __post_init__(self) -> None:
@@ -578,9 +572,6 @@ def read_file(path: Path) -> dict[str, object]:
         raise ConfigError(f"config file {path} has another encoding than UTF-8: save it as UTF-8") from error
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(f"config file {path} is not valid TOML: {error}{_lookalike(text, str(error))}") from error
-    for setting, preferred in _PREFERRED.items():
-        if preferred in found:
-            found[setting] = found.pop(preferred)
     unknown = sorted(set(found) - set(SETTINGS))
     if unknown:
         raise ConfigError(
@@ -609,12 +600,11 @@ def load(flags: Mapping[str, object], *, environ: Mapping[str, str], file: Path 
     sources: dict[str, Setting] = {}
     defaults = {field.name: field.default for field in fields(NodeConfig)}
     for name, option in OPTIONS.items():
-        variables = [f"DYNAFAST_{each.upper()}" for each in names_of(name)]
-        variable = next(filter(environ.get, variables), variables[0])
+        variable = f"DYNAFAST_{name.upper()}"
         given: object
         source: Literal["default", "flag", "env", "file"]
         if flags.get(name) not in (None, (), []):
-            given, source, place = flags[name], "flag", f"--{names_of(name)[0].replace('_', '-')}"
+            given, source, place = flags[name], "flag", f"--{name.replace('_', '-')}"
         elif environ.get(variable):
             given, source, place = environ[variable], "env", variable
         elif name in in_file:

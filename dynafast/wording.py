@@ -102,10 +102,10 @@ def availability_lines(available: Mapping[str, Mapping[str, int]], partitions: i
 def overload_text(status: Mapping[str, Any]) -> str | None:
     """Say what a node has refused lately and what waits for its budget, from its status; None if there is nothing."""
     parts = []
-    if (refused := status.get("refused")) and refused["count"]:
+    if (refused := status["refused"])["count"]:
         count, age = count_text(refused["count"], "request"), duration_text(refused["age_s"])
         parts.append(f"{count} refused in the last minute, most recently {age} ago")
-    if (budget := status.get("requests", {}).get("budget")) and budget["waiting_bytes"]:
+    if (budget := status["requests"]["budget"])["waiting_bytes"]:
         size, wait = size_text(budget["waiting_bytes"]), latency_text(budget["wait_ms"])
         parts.append(f"{size} of requests have waited for up to {wait}, with {budget['in_flight']:,} in flight")
     return "; ".join(parts) or None

@@ -40,8 +40,7 @@ SETTLE_S = 10  # switching the counting on pauses the nodes, and after a pause a
 # Counting is on inside the first of these functions, and off again inside the others, which do background work.
 # Callgrind ignores a pattern that has the same literal beginning as an earlier one.
 TOGGLES = ("__pyx_pw_*Reactor_*turn", "*Connection__pass_to_node", "*_4Call_received", "*_11Coordinator_*run_slice")
-EARLIER_TOGGLES = ("*_7request_*go_on",)  # names in the releases that --python can count
-CALLGRIND_TOGGLES = tuple(f"--toggle-collect={name}" for name in TOGGLES + EARLIER_TOGGLES)
+CALLGRIND_TOGGLES = tuple(f"--toggle-collect={name}" for name in TOGGLES)
 ROWS = (callgrind.INSTRUCTIONS, *callgrind.COUNTED)
 
 Costs = dict[str, dict[str, float | None]]  # by request and row; None: not counted

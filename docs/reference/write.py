@@ -16,7 +16,7 @@ from dynafast import sessions
 from dynafast.cli.main import cli
 from dynafast.client.atomic import Atomic
 from dynafast.client.maps.blocking import BaseMap
-from dynafast.config import OPTIONS, default_of, names_of
+from dynafast.config import OPTIONS, default_of
 from dynafast.core.redis import table
 from dynafast.core.redis.differences import DIFFERENCES
 from dynafast.sim import registry
@@ -77,7 +77,7 @@ def _table(*rows: tuple[str, ...]) -> str:
 def _settings() -> str:
     rows = [
         (
-            "<br>or ".join(f"`--{n.replace('_', '-')}`<br>`DYNAFAST_{n.upper()}`<br>`{n}`" for n in names_of(name)),
+            f"`--{name.replace('_', '-')}`<br>`DYNAFAST_{name.upper()}`<br>`{name}`",
             f"{option.meaning}<br>`{option.form}`",
             default_of(name),
         )

@@ -47,7 +47,7 @@ def _days(default: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
 def certs() -> None:
     """Issue TLS certificates for nodes and tokens for clients.
 
-    With certificates, all traffic is encrypted and a client can do only what its token allows. Alias: keys.
+    With certificates, all traffic is encrypted and a client can do only what its token allows.
     """
 
 
@@ -108,7 +108,7 @@ def token(name: str, may: str, prefix: str | None, days: float, folder: Path) ->
 @click.argument("name")
 @_folder
 def revoke(name: str, folder: Path) -> None:
-    """Revoke all certificates and tokens issued to NAME. Alias: withdraw.
+    """Revoke all certificates and tokens issued to NAME.
 
     To revoke a single one, pass its id, or the token itself.
     """

@@ -116,9 +116,9 @@ def _survey(
 
 
 def _former_addresses(client: Client, address: str) -> list[str]:
-    """Return the addresses of a cluster's former members. Nodes before release 0.3.0 list none."""
+    """Return the addresses of a cluster's former members."""
     with suppress(DynafastError):
-        return list(client.status(at=address).get("former_addresses", []))
+        return list(client.status(at=address)["former_addresses"])
     return []
 
 

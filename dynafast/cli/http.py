@@ -36,8 +36,6 @@ def server_options(listen: str) -> Callable[[Function], Function]:
         ),
         click.option(
             "--certs",
-            "--keys",
-            "certs",
             metavar="DIR",
             type=click.Path(path_type=Path),
             help="Serve HTTPS with this certificate directory, from dynafast certs node --web.",

@@ -117,7 +117,7 @@ _TASKS = {
         "demote": _Entry("standby", "Make a cluster a read-only standby."),
     },
     "Maintain": {
-        "upgrade": _Entry("upgrade", "Enable the new data format once all nodes support it."),
+        "upgrade": _Entry("upgrade", "Check that all members run this release."),
         "compact": _Entry("compact", "Erase deleted and expired data from the disks now."),
         "reset-clock": _Entry("clock", "Reset a stopped node's saved time to the system clock."),
         "completion": _Entry("completion", "Print a script for tab completion in bash, zsh or fish."),
@@ -132,10 +132,7 @@ _LISTED = {name: entry for commands in _TASKS.values() for name, entry in comman
 _COMMANDS = {**_LISTED, "worker": _Entry("worker", "Internal: serve --workers starts it.")}
 
 
-# Older names, which keep working but are not listed.
-_ALIASES = {"keys": "certs", "withdraw": "revoke"}
-
-# What other stores call these commands.
+# What users may type for these commands, as other stores call them.
 _OTHER_NAMES = {
     "set": "put",
     "rm": "delete",
@@ -146,6 +143,8 @@ _OTHER_NAMES = {
     "query": "items",
     "start": "serve",
     "incr": "counter",
+    "keys": "certs",
+    "withdraw": "revoke",
 }
 
 
@@ -167,8 +166,6 @@ class CommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """See `click.Group`. Every command is found here, so this is where its repeated options are refused."""
         name = args[0]
-        if _ALIASES.get(name) in self.list_commands(ctx):
-            return super().resolve_command(ctx, [_ALIASES[name], *args[1:]])
         if self.get_command(ctx, name) is None and not ctx.resilient_parsing:
             from difflib import get_close_matches  # here: only a wrong name needs it
 

@@ -78,8 +78,7 @@ def _host_state(nodes: Sequence[Member]) -> str:
 
 def _usage(nodes: Sequence[Member], partitions: int) -> list[object]:
     """Return the `_USAGE_FIELDS` of the nodes of one host. They usually share a disk, so free space is not added up."""
-    # Releases up to 0.2.0 report only seats, of which a node has one for each partition if there are enough hosts.
-    stored = [node.get("stored_partitions", node["seats"]) for node in nodes if node["alive"]]
+    stored = [node["stored_partitions"] for node in nodes if node["alive"]]
     keys = [node["keys"] for node in nodes if node["keys"] is not None]
     sizes = [node["bytes"] for node in nodes if node["bytes"] is not None]
     free = [node["disk"]["free"] for node in nodes if node.get("disk")]

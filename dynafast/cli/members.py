@@ -347,7 +347,7 @@ def _show_plan(at: tuple[str, ...], timeout: float, *, as_json: bool, **wish: An
     if rows:
         print_table(("from", "to", "partitions", "size"), rows)
     click.echo(f"{found['partitions']} partitions would move, about {size_text(found['bytes'])}")
-    if disks := found.get("disks"):  # earlier releases do not tell
+    if disks := found["disks"]:
         click.echo("")
         print_table(("disk of", "data", "data after", "free", "free after"), [_disk_row(disk) for disk in disks])
     if survives := found.get("survives"):

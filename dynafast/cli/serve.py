@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from dynafast.cli.main import Exit
-from dynafast.config import OPTIONS, Settings, default_of, load, names_of
+from dynafast.config import OPTIONS, Settings, default_of, load
 from dynafast.errors import RefusedError
 
 _config_option = click.option(
@@ -24,8 +24,8 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
             shape = {"is_flag": True, "default": None}
         elif form == "DIR":
             shape["shell_complete"] = click.Path(file_okay=False).shell_complete
-        flags = [f"--{each.replace('_', '-')}" for each in names_of(name)]
-        command = click.option(*flags, name, help=f"{meaning} Default: {default_of(name)}.", **shape)(command)
+        flag = f"--{name.replace('_', '-')}"
+        command = click.option(flag, name, help=f"{meaning} Default: {default_of(name)}.", **shape)(command)
     return command
 
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 
-from dynafast.config import OPTIONS, names_of
+from dynafast.config import OPTIONS
 
 PREFIX = "DYNAFAST_"
 
@@ -18,7 +18,10 @@ SIMILARITY_MIN = 0.72
 # People add what a value is to its name, as in DYNAFAST_DATA_DIR.
 _DESCRIPTION = re.compile(r"_(DIR|FILE|PATH|ADDR|ADDRESS|URL|MB|MIB)$")
 
-_OF_SETTINGS = [name.upper() for setting in OPTIONS for name in names_of(setting)]
+# The likeness of their letters does not reveal what these mean.
+_SYNONYMS = {"KEYS": "CERTS"}
+
+_OF_SETTINGS = [name.upper() for name in OPTIONS]
 _OF_COMMANDS = ["AT", "AUTHORITY", "CA", "CONFIG", "TO", "TO_CA", "TO_TOKEN", "TOKEN"]
 _OF_THE_BUILD = ["ANNOTATE", "BENCH", "BUILD_CACHE", "DEBUG", "PREBUILT", "SANITIZE"]
 KNOWN = [*_OF_SETTINGS, *_OF_COMMANDS]
@@ -38,7 +41,8 @@ def _meant(variable: str) -> str | None:
     """Return the variable of ours that has this name, or nearly so."""
     start, _, name = variable.upper().replace("-", "_").partition("_")
     if f"{start}_" == PREFIX:
-        near = get_close_matches(_DESCRIPTION.sub("", name.strip("_")), KNOWN, 1, SIMILARITY_MIN)
+        word = _DESCRIPTION.sub("", name.strip("_"))
+        near = get_close_matches(_SYNONYMS.get(word, word), KNOWN, 1, SIMILARITY_MIN)
         return PREFIX + near[0] if near else None
     # Other programs have similar prefixes, so a misspelt one counts only before one of our names.
     if name in KNOWN and get_close_matches(f"{start}_", [PREFIX], 1, 0.85):

@@ -20,7 +20,7 @@ from dynafast.client.counters.layout import CounterWindow, series_prefix, window
 from dynafast.client.feed.pages import names_of
 from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue, GetResult
-from dynafast.errors import BadRequestError, DynafastError, TooLargeError
+from dynafast.errors import DynafastError, TooLargeError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, database_prefix
 from dynafast.wording import JANITOR_KEY
 
@@ -130,8 +130,8 @@ def _atomic_entry(key: bytes, database: int, state: list[Any] | None) -> list[En
 
 
 def _items_of(client: Client, key: bytes, *, atomic: bool, **options: Any) -> Iterator[tuple[bytes, bytes, Any]]:
-    # The cluster's data format may have no items, and the key may be too long for any.
-    with suppress(BadRequestError, TooLargeError):
+    # The key may be too long for any items.
+    with suppress(TooLargeError):
         for item, found in (client.atomic if atomic else client).sorted_map(key).range(**options):
             yield key, item, found
 

@@ -29,7 +29,7 @@ def initialise(settings: Settings) -> bytes:
     if node.replace is not None:
         raise ConfigError("--replace is for an existing cluster, and init creates a new one: use dynafast serve")
     # `serve` would refuse these settings, but only after the cluster has been created.
-    if node.keys is None and not node.trusted_network and not is_loopback((node.advertise or node.listen).host):
+    if node.certs is None and not node.trusted_network and not is_loopback((node.advertise or node.listen).host):
         raise ConfigError(
             f"anyone who reaches {(node.advertise or node.listen).host} could read and write all data.\n"
             "Give the node certificates (dynafast certs create, then --certs DIR), or add --trusted-network"
@@ -51,7 +51,7 @@ def initialise(settings: Settings) -> bytes:
 
 def _create(settings: Settings) -> bytes:
     node = settings.node
-    keys = load_credentials(node.keys, trusted=node.trusted_network)
+    keys = load_credentials(node.certs, trusted=node.trusted_network)
     name = node.name or default_name(socket.gethostname(), node.listen.port)
     # `serve` records the real address at every start; until then, any valid port stands for port 0.
     address = node.advertised(node.listen.port or 1)

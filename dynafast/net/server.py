@@ -95,7 +95,7 @@ def run(settings: Settings, supervision: Supervision | None = None) -> bool:
         StoreError: the store could not be opened, or has failed.
     """
     configure_logging()
-    ignore_early(settings.node.keys)
+    ignore_early(settings.node.certs)
     raise_limit()
     share_heap()
     workers = settings.node.workers if isinstance(settings.node.workers, int) else 1
@@ -105,7 +105,7 @@ def run(settings: Settings, supervision: Supervision | None = None) -> bool:
     clean = False
     try:
         with contextlib.ExitStack() as sockets:
-            folder = settings.node.keys
+            folder = settings.node.certs
             keys = load_credentials(folder, trusted=settings.node.trusted_network)
             listener = sockets.enter_context(listen_on("listen", settings.node.listen))
             redis = {
@@ -244,7 +244,7 @@ class _Server:
         for name, listener in self._redis.items():
             accept = partial(self._node.accept_redis, all_atomic=name == "redis")
             self._sockets.listen(listener, self._encrypted(accept))
-        with trio.open_signal_receiver(*handled(self._settings.node.keys)) as signals:
+        with trio.open_signal_receiver(*handled(self._settings.node.certs)) as signals:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._sockets.run)
                 self._tick_loop = TickLoop(

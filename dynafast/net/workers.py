@@ -50,7 +50,7 @@ def supervise(settings: Settings) -> None:
         WorkerFailedError: a worker ended again and again, or did not stop in good order.
     """
     configure_logging()
-    ignore_early(settings.node.keys)
+    ignore_early(settings.node.certs)
     roster = open_roster(settings)
     supervisor = NodeSupervisor(settings, roster, count_workers(settings, roster))
     with roster.locked():
@@ -165,7 +165,7 @@ class NodeSupervisor(Supervisor[_Node]):
             _Node(index=index, name=f"{roster.name}-{index}", leads=index in (members or present[:1]))
             for index in present
         ]
-        super().__init__(workers, settings.node.keys, command=command, policy=policy)
+        super().__init__(workers, settings.node.certs, command=command, policy=policy)
         self._skipped = sorted(gone & set(range(count)))
 
     async def run(self) -> None:

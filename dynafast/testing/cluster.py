@@ -252,7 +252,7 @@ class Cluster:
 
     def keys_of(self, name: str) -> tuple[str, str]:
         """Return the arguments of ``dynafast serve`` that give the node *name* new keys."""
-        return "--keys", str(self.authority.node(name))
+        return "--certs", str(self.authority.node(name))
 
     def add_node(self, *options: str, replace: str | None = None) -> Node:
         """Start one more node, let it join the cluster, and return it when all running nodes see it as up.

@@ -47,7 +47,7 @@ def _feed(field: str) -> Callable[[Told], float | None]:
 
 def _budget(field: str, scale: float = 1) -> Callable[[Told], float | None]:
     """Return how to find *field* in the metrics of a node's budget of requests."""
-    return lambda told: told["requests"]["budget"][field] * scale if "budget" in told.get("requests", ()) else None
+    return lambda told: told["requests"]["budget"][field] * scale
 
 
 def _warnings(told: Told) -> int:
@@ -257,8 +257,7 @@ def _requests(state: State) -> Iterator[Metric]:
         "dynafast_request_errors", "Errors that clients got from the node.", labels=["node", "code"]
     )
     for node, told in state.told.items():
-        if (requests := told.get("requests")) is None:
-            continue  # a node of release 0.1 does not count them
+        requests = told["requests"]
         for kind, row in requests["answered"].items():
             latency.add_metric([node, kind], histogram(row["buckets"]), row["total_us"] / 1e6)
         # Every code starts at zero: `rate` and `increase` miss the errors with which a series first appears.

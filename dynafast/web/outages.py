@@ -24,7 +24,6 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
 
     That command runs as printed once its ``<PLACEHOLDERS>`` are filled in. *access* is that field of STATUS.
     """
-    is_one_host = len({member["host"] for member in members if not member["alive"]}) == 1
     silent = silent_regions(members)
     for region in silent:
         yield (
@@ -36,7 +35,7 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
         warning = f"{subject} is not responding"
         if all(node["status"] == Status.JOINING for node in dead):
             warning += f" at {dead[0]['address']}, and is still joining. If it runs, check its --listen and --advertise"
-        if all(node.get("replaceable", is_one_host) for node in dead):  # earlier releases do not tell
+        if all(node["replaceable"] for node in dead):
             yield f"{warning}. If it is lost: {_replacement(options, seed, access)}"
         else:
             yield (

@@ -87,14 +87,14 @@ class State:
     time_s: float = field(default_factory=time.monotonic)
 
     def available(self) -> dict[str, dict[str, int]]:
-        """Return ``available_partitions`` of STATUS for the whole cluster; empty if all nodes run an earlier release.
+        """Return ``available_partitions`` of STATUS for the whole cluster.
 
         Each count is that of the node that can serve most, since clients leave a node that is cut off. But they stay in
         their region, so only that counts.
         """
         best: dict[str, dict[str, int]] = {}
         for told in [self.told[member["name"]] for member in self.responding()]:
-            for kind, counts in told.get("available_partitions", {}).items():
+            for kind, counts in told["available_partitions"].items():
                 best[kind] = {name: max(count, best.get(kind, counts)[name]) for name, count in counts.items()}
         return best
 

@@ -28,6 +28,7 @@ MEMBER = {
     "zone": "default",
     "host": "n1",
     "partitions": 1024,
+    "stored_partitions": 1024,
     "seats": 1024,
     "keys": 12,
     "bytes": 3456,
@@ -39,6 +40,8 @@ DEAD = {
     "id": "00010203dead0607",
     "alive": False,
     "partitions": None,
+    "stored_partitions": None,
+    "replaceable": True,
     "seats": None,
     "keys": None,
     "bytes": None,
@@ -48,6 +51,7 @@ PLAN_RESULT = {
     "moves": [{"from": "n1", "to": None, "partitions": 7, "bytes": 700}],
     "partitions": 7,
     "bytes": 700,
+    "disks": [],
     "warnings": ["one zone is small"],
 }
 CLUSTER = {
@@ -58,9 +62,24 @@ CLUSTER = {
     "w": 2,
     "hash": "xxh3-64",
     "quorum_hosts": 3,
+    "access": [],
     "warnings": [],
 }
-STATUS_RESULT = {"cluster": CLUSTER, "node": "n1", "members": [MEMBER, DEAD]}
+STORAGE_COUNTS = (
+    "cache_bytes digest_bytes block_cache_bytes memtable_bytes cache_hits cache_misses digest_hits digest_misses"
+    " lookups compaction_debt write_limit"
+)
+IDLE = {"waiting_bytes": 0, "wait_ms": 0, "in_flight": 0}
+STATUS_RESULT = {
+    "cluster": CLUSTER,
+    "node": "n1",
+    "members": [MEMBER, DEAD],
+    "former_addresses": [],
+    "available_partitions": {kind: {"read": 1024, "write": 1024} for kind in ("ordinary", "atomic")},
+    "requests": {"answered": {}, "errors": {}, "budget": IDLE},
+    "refused": {"count": 0, "age_s": None},
+    "storage": dict.fromkeys(STORAGE_COUNTS.split(), 0) | {"memory_budget": 10**9},
+}
 
 
 class StatusNode(Node):

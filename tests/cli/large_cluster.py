@@ -1,6 +1,6 @@
 """The status of a cluster of machines with workers, without their processes."""
 
-from tests.cli.conftest import CLUSTER, MEMBER
+from tests.cli.conftest import IDLE, MEMBER, STATUS_RESULT
 
 UNKNOWN = dict.fromkeys(("partitions", "stored_partitions", "seats", "keys", "bytes", "disk"))
 
@@ -17,8 +17,8 @@ def status_of(hosts, workers, *, down=()):
             member |= {"disk": {"size": 10**12, "free": 5 * 10**11, "spare": 4 * 10**11}}
             members.append(member | UNKNOWN | {"alive": False} if {host, name} & set(down) else member)
     buckets = [{21: 9980, 49: 20}.get(index, 0) for index in range(50)]
-    requests = {"answered": {"get": {"buckets": buckets}, "put": {"buckets": []}}, "errors": {}}
+    requests = {"answered": {"get": {"buckets": buckets}, "put": {"buckets": []}}, "errors": {}, "budget": IDLE}
     hints = [
         {"target": it["name"], "count": 2, "bytes": 90, "reason": "not connected"} for it in members if not it["alive"]
     ]
-    return {"cluster": CLUSTER, "node": "m1-0", "members": members, "requests": requests, "hints": hints}
+    return STATUS_RESULT | {"node": "m1-0", "members": members, "requests": requests, "hints": hints}

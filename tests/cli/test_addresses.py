@@ -6,6 +6,7 @@ import pytest
 from dynafast.cli import clusters
 from dynafast.cli.main import cli
 from dynafast.config import load
+from tests.cli.conftest import StatusNode
 from tests.client.server import Server
 from tests.cluster.addresses import down as down
 
@@ -95,7 +96,7 @@ def test_a_bad_address_is_refused_unless_a_later_one_overrides_it(run, node, wro
 @pytest.fixture
 def other(node):
     """A node of another cluster."""
-    with Server() as server:
+    with Server(kind=StatusNode) as server:
         (found,) = server.nodes.values()
         found.cluster = bytes(len(node.cluster))
         yield found

@@ -353,6 +353,8 @@ def test_status_json_is_what_the_node_says(node: Node, run: Command) -> None:
 def test_status_lists_members_in_aligned_columns_with_dashes_for_the_unknown(node: Node, run: Command) -> None:
     assert run("status").out.decode().splitlines() == [
         f"cluster {CLUSTER['id']}  partitions=1024  replicas=3  r=2  w=2",
+        "ordinary keys 100% readable, 100% writable",
+        "atomic keys 100% readable, 100% writable",
         "name  id         address     state  partitions  keys    size  free",
         "n1    00010203c  [::1]:7411  up           1024   ~12  3.5 kB     -",
         "n2    00010203d  [::1]:7411  down            -     -       -     -",
@@ -361,6 +363,8 @@ def test_status_lists_members_in_aligned_columns_with_dashes_for_the_unknown(nod
         "name  id         weight  zone     host",
         "n1    00010203c       1  default  n1",
         "n2    00010203d       1  default  n1",
+        "",
+        "n1: caches and buffers 0 B of 1.0 GB, compaction debt 0 B",
         "",
         "warning: n2 is not responding. If it is lost:",
         "  dynafast serve --replace n2 --data <DIR> --listen <HOST:PORT> \\",
@@ -371,7 +375,7 @@ def test_status_lists_members_in_aligned_columns_with_dashes_for_the_unknown(nod
 def test_status_warns_of_what_any_node_has_told(node: StatusNode, run: Command) -> None:
     told = {**MEMBER, "warnings": ["the disk is full", "refused n9"]}
     cluster = {**CLUSTER, "warnings": ["one zone is small"]}
-    node.statuses = [{"cluster": cluster, "node": "n1", "members": [told]}]
+    node.statuses = [STATUS_RESULT | {"cluster": cluster, "members": [told]}]
     text = run("status").out.decode()
     warnings = " ".join(text[text.index("warning") :].split()).split("warning: ")[1:]
     assert [warning.strip() for warning in warnings] == [
@@ -393,6 +397,7 @@ def test_status_fits_80_columns_whatever_the_names_and_addresses(
             "id": f"{number}" * 16,
             "address": f"[2001:db8:1111:2222:3333:4444:5555:666{number}]:7411",
             "alive": number < 3,
+            "replaceable": True,
             "status": "leaving",
             "weight": 10_000,
             "zone": "z" * 64,
@@ -408,6 +413,7 @@ def test_status_fits_80_columns_whatever_the_names_and_addresses(
     names = [member["name"] for member in members]
     node.statuses = [
         {
+            **STATUS_RESULT,
             "cluster": {**CLUSTER, "partitions": partitions},
             "node": names[0],
             "members": members,

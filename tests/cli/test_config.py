@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from dynafast.address import Address
-from dynafast.cli.serve import serve
 from dynafast.config import (
     LABEL_MAX,
     SETTINGS,
@@ -219,17 +218,6 @@ def test_worker_with_port_0_takes_the_one_that_it_had() -> None:
     settings = load({"data": "d", "listen": "a:0", "resp": "a:0", "advertise": "b:0"}, environ={})
     node = settings.for_worker(1, name="n", host="n", listen_port=5, resp_port=6).node
     assert (node.listen, node.resp, node.advertise) == (Address("a", 5), Address("a", 6), Address("b", 0))
-
-
-@pytest.mark.parametrize("name", ["certs", "keys"])
-def test_the_certificate_directory_has_two_names(tmp_path: Path, name: str) -> None:
-    file = tmp_path / "node.toml"
-    file.write_text(f'{name} = "from-file"\n')
-    assert load({"data": "d"}, environ={}, file=file).node.keys == Path("from-file")
-    assert load({"data": "d"}, environ={f"DYNAFAST_{name.upper()}": "from-env"}, file=file).node.keys == Path(
-        "from-env"
-    )
-    assert serve.make_context("serve", [f"--{name}", "from-flag"]).params["keys"] == "from-flag"
 
 
 def test_a_file_may_have_a_byte_order_mark_and_any_space_in_texts_and_comments(tmp_path):

@@ -4,7 +4,7 @@ import pytest
 
 from dynafast.hosts import shared_address_warnings
 from dynafast.web.outages import outage_warnings
-from tests.cli.conftest import MEMBER
+from tests.cli.conftest import DEAD, MEMBER
 from tests.cli.large_cluster import status_of
 from tests.client.fake import LEAVE, REMOVE, WEIGHT, Fail
 
@@ -23,9 +23,9 @@ def test_status_of_96_nodes_fits_on_a_screen_and_advises_one_command_for_a_machi
         member["replaceable"] = True
     node.statuses = [status]
     lines = [" ".join(line.split()) for line in run("status").out.decode().splitlines()]
-    assert len(lines) <= 50
-    assert lines[3:5] == ["m2 8 192.0.2.2 up 256 ~8M 8.0 GB 500 GB", "m3 8 192.0.2.3 down - - - -"]
-    assert lines[11].startswith("m10 8 192.0.2.10 1 down 224")
+    assert len(lines) <= 54
+    assert lines[5:7] == ["m2 8 192.0.2.2 up 256 ~8M 8.0 GB 500 GB", "m3 8 192.0.2.3 down - - - -"]
+    assert lines[13].startswith("m10 8 192.0.2.10 1 down 224")
     assert "m10-5 0a05 192.0.2.10:7416 down - - - -" in lines
     assert "m3 16 720 B not connected" in lines
     assert "get 10000 0.29 0.33 37.75" in lines
@@ -52,7 +52,7 @@ def test_status_of_96_nodes_fits_on_a_screen_and_advises_one_command_for_a_machi
     ],
 )
 def test_a_number_in_its_name_does_not_make_a_node_a_worker(name, host, options):
-    [warning] = outage_warnings([MEMBER, MEMBER | {"name": name, "host": host, "alive": False, "weight": 3}], [])
+    [warning] = outage_warnings([MEMBER, DEAD | {"name": name, "host": host, "weight": 3}], [])
     assert f": dynafast serve {options} --weight 3 --data " in warning
 
 
@@ -68,20 +68,14 @@ def test_a_number_in_its_name_does_not_make_a_node_a_worker(name, host, options)
     ],
 )
 def test_advice_has_the_options_that_the_cluster_needs(address, access, replaceable, end):
-    dead = MEMBER | {"name": "n2", "host": "n2", "alive": False, "replaceable": replaceable}
+    dead = DEAD | {"host": "n2", "replaceable": replaceable}
     [warning] = outage_warnings([dead, MEMBER | {"address": address}], access)
     assert warning.endswith(end)
 
 
-@pytest.mark.parametrize(("down", "command"), [(["m2"], "serve"), (["m2", "m3"], "remove")])
-def test_if_an_earlier_release_responds_only_a_single_host_is_advised_to_be_replaced(down, command):
-    warnings = outage_warnings(status_of(4, 2, down=down)["members"], [])
-    assert [warning.partition(": dynafast ")[2].split()[0] for warning in warnings] == [command] * len(down)
-
-
 @pytest.mark.parametrize("status", ["joining", "up"])
 def test_a_joining_node_that_does_not_respond_may_have_the_wrong_address(status):
-    dead = MEMBER | {"name": "n2", "host": "n2", "alive": False, "status": status, "address": "127.0.0.1:7411"}
+    dead = DEAD | {"host": "n2", "status": status, "address": "127.0.0.1:7411"}
     [warning] = outage_warnings([MEMBER, dead], [])
     assert ("at 127.0.0.1:7411" in warning and "--advertise" in warning) == (status == "joining")
 

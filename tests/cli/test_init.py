@@ -34,7 +34,7 @@ def test_init_refuses_while_a_seed_is_serving(run: Command, tmp_path: Path) -> N
 def test_init_is_no_way_around_access_control(run: Command, tmp_path: Path) -> None:
     data = str(tmp_path / "data")
     assert "--trusted-network" in run("init", "--data", data, "--listen", "192.0.2.1:7411").err
-    assert run("init", "--data", data, "--keys", str(Authority.create(tmp_path / "keys").node("n1"))).status == 0
+    assert run("init", "--data", data, "--certs", str(Authority.create(tmp_path / "keys").node("n1"))).status == 0
     assert "was protected" in serve_error(tmp_path, "--listen", "127.0.0.1:0")
 
 

@@ -188,7 +188,7 @@ def test_status_shows_hints_transfers_and_what_differs(node: StatusNode, run: Co
             "tombstones": {"waiting": 2, "reason": "n2 cannot be reached"},
         }
     ]
-    assert run("status").out.decode().splitlines()[9:-4] == [
+    assert run("status").out.decode().splitlines()[13:-4] == [
         "",
         "writes kept for other nodes (hints):",
         "target  count   size  reason",

@@ -1,5 +1,6 @@
 """Nodes with keys: who gets in, who does not, and certificates that change while the cluster serves."""
 
+import os
 import socket
 import ssl
 import subprocess
@@ -254,7 +255,7 @@ def restarted(node: Node, *options: str) -> None:
     kept, left = [], list(node.options)
     while left:
         word = left.pop(0)
-        if word == "--keys":
+        if word == "--certs":
             left.pop(0)
         elif word != "--trusted-network":
             kept.append(word)
@@ -321,7 +322,7 @@ def test_what_was_protected_is_not_served_without_keys_by_mistake(tmp_path: Path
     with Cluster(1, replicas=1, keys=True) as cluster:
         (node,) = cluster.nodes
         node.stop()
-        node.options = tuple(word for word in node.options if word != "--keys" and "/keys/" not in word)
+        node.options = tuple(word for word in node.options if word != "--certs" and "/keys/" not in word)
         with pytest.raises(ClusterError, match="protected by TLS"):
             node.start()
 
@@ -364,6 +365,15 @@ def test_a_node_serves_other_machines_only_with_keys_or_while_told_so(tmp_path: 
     assert_refused("--listen", everywhere)
     assert_refused("--listen", "127.0.0.1:0", "--redis", "0.0.0.0:0")
     assert_refused("--listen", "127.0.0.1:0", "--resp", "0.0.0.0:0")
+
+
+def test_a_node_whose_certificates_are_under_the_former_name_serves_no_other_machine(tmp_path: Path) -> None:
+    variables = os.environ | {"DYNAFAST_KEYS": str(Authority.create(tmp_path / "ca").node("n1"))}
+    command = [*COMMAND, "--data", str(tmp_path / "data"), "--advertise", "node.invalid:0", "--listen", "0.0.0.0:0"]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 2
+    assert "could read and write all data" in done.stderr
+    assert "DYNAFAST_KEYS is ignored: did you mean DYNAFAST_CERTS?" in done.stderr
 
 
 def test_a_new_certificate_has_the_hosts_of_the_last_one(tmp_path: Path) -> None:

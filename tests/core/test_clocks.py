@@ -54,16 +54,6 @@ def test_the_workers_of_a_host_have_one_vote(monkeypatch: pytest.MonkeyPatch) ->
     assert days_ahead(cluster) == {1}
 
 
-def test_peers_of_an_earlier_release_vote_with_their_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = Cluster(3)
-    new, *old = cluster.members
-    for member in old:
-        told = lambda **_: {"time": from_ms(EPOCH_MS + DAY_MS + cluster.now_ns // MS)}  # noqa: E731
-        monkeypatch.setattr(member.node.runner.component(Timekeeper), "report", told)
-        run_ms(cluster, 2000)
-        assert (new.node.coordinator.time > from_ms(EPOCH_MS + DAY_MS)) == (member is old[-1])
-
-
 @pytest.mark.parametrize("clock", [None, [], [-1, 0, True, 0], [2**63, 0, True, 0], ["a", 0, True, 0], [0, 0, 1, 0]])
 def test_a_malformed_report_changes_nothing(clock: object) -> None:
     cluster = Cluster(3)

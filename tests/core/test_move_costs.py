@@ -79,7 +79,7 @@ def test_a_delta_counts_until_its_base_is_replaced() -> None:
     store.write(batch)
     assert (identity.load_entries(store), identity.load_bases(store)) == ([later], [base])
 
-    # This is also what an earlier release does after a rollback. A removal keeps the version of the base.
+    # A removal keeps the version of the base.
     batch, removed = Batch(), replace(base, status=Status.REMOVED)
     identity.put_entries(batch, [removed])
     store.write(batch)
@@ -107,8 +107,8 @@ def has_deltas(member: Member) -> bool:
     return identity.load_bases(member.store) != identity.load_entries(member.store)
 
 
-@pytest.mark.parametrize("end", ["gossip converges", "the node stops", "the node is killed"])
-def test_no_entry_is_lost_in_a_delta_and_all_are_written_whole_in_the_end(end: str) -> None:
+@pytest.mark.parametrize("end", ["the node stops", "the node is killed"])
+def test_no_entry_is_lost_in_a_delta(end: str) -> None:
     cluster = Cluster(3, partitions=64)
     member = cluster.members[0]
     cluster.add("new")
@@ -116,11 +116,6 @@ def test_no_entry_is_lost_in_a_delta_and_all_are_written_whole_in_the_end(end: s
     known = {id: it for id, it in member.node.cluster.membership.entries.items() if id != member.node.cluster.own.id}
     if end == "the node stops":
         member.node.close()
-        assert not has_deltas(member)
-    if end != "gossip converges":
-        cluster.kill(member)
-        cluster.restart(member)
-        assert known.items() <= member.node.cluster.membership.entries.items()
-    cluster.run_until(lambda: at_rest(cluster))
-    run_ms(cluster, 3_000)
-    assert not any(map(has_deltas, cluster.members))
+    cluster.kill(member)
+    cluster.restart(member)
+    assert known.items() <= member.node.cluster.membership.entries.items()

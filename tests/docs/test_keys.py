@@ -33,26 +33,19 @@ def test_the_commands_work_as_written(tmp_path: Path) -> None:
     assert said["certs token shop --may write --from ca"] not in listed
 
 
-def test_the_older_names_are_aliases(tmp_path: Path) -> None:
-    run("keys create keys", tmp_path)
-    run("keys token shop --may read", tmp_path)
-    assert run("keys withdraw shop", tmp_path).startswith("1 revoked")
-    assert run("keys list", tmp_path) == run("certs list", tmp_path)
-
-
 @pytest.mark.parametrize(
     "command",
     [
-        "keys create keys",
-        "keys node a/b",
-        "keys node ..",
-        "keys node n1 --host 10.0.0.1:7411",
-        "keys token t --may read --from nowhere",
-        "keys withdraw nobody",
+        "certs create keys",
+        "certs node a/b",
+        "certs node ..",
+        "certs node n1 --host 10.0.0.1:7411",
+        "certs token t --may read --from nowhere",
+        "certs revoke nobody",
     ],
 )
 def test_a_bad_request_is_refused_in_one_sentence(tmp_path: Path, command: str) -> None:
-    run("keys create keys", tmp_path)
+    run("certs create keys", tmp_path)
     done = subprocess.run(
         [sys.executable, "-m", "dynafast", *command.split()], cwd=tmp_path, capture_output=True, text=True, check=False
     )

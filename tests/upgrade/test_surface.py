@@ -18,6 +18,14 @@ INTENDED_BREAKS = {
     *(f"dynafast.{kind}.{name}" for kind in ("GetResult", "PutResult") for name in ("count", "index")),
     # These were former names.
     "dynafast sim --broken-rules",
+    *(f"dynafast {command} --keys" for command in ("serve", "init", "web", "dynamodb")),
+    # An option that takes one value may not be repeated.
+    *(f"dynafast {command} --listen" for command in ("web", "dynamodb")),
+    *(
+        f"dynafast {command} --{name}"
+        for command in ("serve", "init")
+        for name in ("listen", "advertise", "health", "redis", "resp")
+    ),
     # These spell out the keywords that they took as ``**options``.
     "dynafast.TypedAtomic.lock",
     "dynafast.AsyncTypedAtomic.lock",

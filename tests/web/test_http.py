@@ -258,7 +258,7 @@ def test_each_request_has_the_rights_of_its_own_token() -> None:
         ca, keys = authority.folder / AUTHORITY, authority.node("web", serves_web=True)
         reader, writer = authority.token("reader", Level.READ), authority.token("writer", Level.WRITE, prefix="user:")
         with (
-            web_process(f"tls://{cluster.nodes[0].address}", options=["--ca", ca, "--keys", keys]) as (process, page),
+            web_process(f"tls://{cluster.nodes[0].address}", options=["--ca", ca, "--certs", keys]) as (process, page),
             httpx.Client(base_url=page, verify=ssl.create_default_context(cafile=str(ca)), timeout=20) as http,
         ):
 

@@ -1,4 +1,4 @@
-"""What is shown of a cluster follows from what its nodes tell, old releases included."""
+"""What is shown of a cluster follows from what its nodes tell."""
 
 from typing import Any
 
@@ -13,21 +13,16 @@ from dynafast.wording import CERTIFICATE_WARNING
 CLUSTER = {"r": 2, "w": 2, "quorum_hosts": 3, "warnings": ["there are fewer zones than replicas"]}
 NAMES = ["n1", "n2", "n3"]
 MEMBER = {"address": "127.0.0.1:1", "status": "up", "keys": 1, "bytes": 2, "seats": 3, "warnings": []}
+MEMBER |= {"replaceable": True}
+IDLE = {"answered": {}, "errors": {}, "budget": {"waiting_bytes": 0, "wait_ms": 0, "in_flight": 0}}
 MEMBERS = [MEMBER | {"name": name, "host": name} for name in NAMES]
 
 
 def state(**told: dict[str, Any]) -> State:
-    """The nodes of *told* answer: with these figures, and what release 0.1 tells."""
-    answers = {name: {"node": name, "members": MEMBERS, **metrics} for name, metrics in told.items()}
+    """The nodes of *told* respond, with these metrics."""
+    usual = {"members": MEMBERS, "requests": IDLE, "refused": {"count": 0, "age_s": None}, **serving(2, 2)}
+    answers = {name: {"node": name, **usual, **metrics} for name, metrics in told.items()}
     return State(CLUSTER, MEMBERS, answers, Ring("1", [["n1", "n2", "n3"], ["n2", "n3", "n1"]]))
-
-
-def test_a_node_of_release_0_1_has_no_figures_of_requests_and_everything_else() -> None:
-    text = render(state(n1={}, n2={}, n3={}), "")[0].decode()
-    assert 'dynafast_up{node="n1"} 1.0' in text
-    assert 'dynafast_seats{node="n1"} 3.0' in text
-    assert "dynafast_request_duration_seconds_count" not in text
-    assert [node["requests"] for node in state(n1={}).shown("")["nodes"]] == [None] * 3
 
 
 @pytest.mark.parametrize(
@@ -96,10 +91,9 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
 
 def test_overload_has_metrics_of_its_own_and_is_no_warning_for_the_general_alert():
     members = [member | {"warnings": [TOO_MUCH_WORK, "the disk is full"]} for member in MEMBERS]
-    earlier = {"answered": {}, "errors": {"overloaded": 7}}
-    requests = earlier | {"budget": {"waiting_bytes": 900, "wait_ms": 250.0, "in_flight": 64}}
+    requests = IDLE | {"errors": {"overloaded": 7}, "budget": {"waiting_bytes": 900, "wait_ms": 250.0, "in_flight": 64}}
     counters = {"refused": {"count": 5, "age_s": 0}, "log_lines_lost": 3, "connections_closed": {"handshakes": 2}}
-    busy = state(n1={"members": members, "requests": requests, **counters}, n2={"requests": earlier})
+    busy = state(n1={"members": members, "requests": requests, **counters})
     lines = render(busy, "")[0].decode().splitlines()
     assert [line for line in lines if line.startswith("dynafast_requests_")] == [
         'dynafast_requests_in_flight{node="n1"} 64.0',

@@ -32,7 +32,7 @@ _GRANT = b"grant/"
 _PERMIT = b"permit"
 _PROTECTED = b"protected"
 _REMOVED = b"removed"
-_IN_REGIONS = " in regions"  # makes earlier releases refuse the data directory: they would ignore its regions
+_IN_REGIONS = " in regions"  # follows the name of the hash in a data directory with regions, and in a JOIN's response
 _DELTA_SHARE_MAX = 1 / 4  # of the size of an entry's seats
 _LEAD_MS = 2_000  # timestamps are saved a second ahead
 
@@ -168,8 +168,8 @@ def put_entries(batch: Batch, known: Iterable[Entry]) -> None:
 def put_delta(batch: Batch, base: Entry, entry: Entry) -> bool:
     """Add to a batch how *entry* differs from *base*, which `put_entries` has stored. Return whether that was done.
 
-    It is done only if nothing but a few seats differ. Earlier releases ignore a delta, and get the entry by gossip. So
-    it must not be used for a node's own entry. A delta names its base by a hash, and lapses when that is replaced.
+    It is done only if nothing but a few seats differ. A node's own entry is always stored whole.
+    A delta names its base by a hash, and lapses when that is replaced.
     """
     if replace(base, version=entry.version, seats=entry.seats).to_wire() != entry.to_wire():
         return False
@@ -188,7 +188,7 @@ def load_entries(store: Store) -> list[Entry]:
 
 
 def load_bases(store: Store) -> list[Entry]:
-    """Return the member entries as they were last stored whole, which is how earlier releases read them."""
+    """Return the member entries as they were last stored whole."""
     return [Entry.from_wire(loads(value)) for _, value in _under(store, _ENTRY)]
 
 

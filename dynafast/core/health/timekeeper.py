@@ -21,7 +21,7 @@ A report takes time to arrive, so it can only understate a clock. Following repo
 from contextlib import suppress
 from dataclasses import dataclass
 
-from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
+from dynafast._ext.clock import MAX_OFFSET_MS, from_ms
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
@@ -125,11 +125,8 @@ class Timekeeper(BackgroundTask):
                 identity.save_era(self.cluster.store, era)
                 self.era = era
         time = fields.get("time")
-        if time is None:
-            return
-        # An earlier release sends no clock. Its time follows its system clock.
-        theirs = fields.get("clock") or ClockReport(to_ms(time), 0, False, 0)
-        if max(theirs.steady_ms, theirs.system_ms) >= TIME_MAX_MS:
+        theirs = fields.get("clock")
+        if time is None or theirs is None or max(theirs.steady_ms, theirs.system_ms) >= TIME_MAX_MS:
             return
         clock, now_ns = self._clock, self.runner.now_ns
         vote_ns = max(theirs.steady_ms, theirs.system_ms) * MS - now_ns
