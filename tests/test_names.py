@@ -10,13 +10,10 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (
-        r"(un)?answer(s|ed|ing)?",
-        "response, respond",
-    ),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 455),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
-    (r"folders?", "directory", 252),
+    (r"folders?", "directory", 251),
     (r"damage[ds]?", "corrupt", 30),
     (r"processors?", "core, CPU", 8),
     (r"figures", "metrics", 3),
@@ -25,7 +22,7 @@ RETIRED = [
     (r"repeated (put|write|request)s?", "retry", 1),
     (r"hybrid times?", "timestamp", 18),
     (r"rooms?", "layer, budget, free space", 137),
-    (r"withdr[ae]wn?s?", "revoke", 51),
+    (r"withdr[ae]wn?s?", "revoke", 50),
     (r"fencing numbers?", "fencing token", 1),
     (r"stor(y|ies)", "scenario", 179),
     (r"broken rules?", "injected bug", 4),

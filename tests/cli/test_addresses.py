@@ -96,9 +96,11 @@ def test_a_bad_address_is_refused_unless_a_later_one_overrides_it(run, node, wro
 @pytest.fixture
 def other(node):
     """A node of another cluster."""
-    with Server(kind=StatusNode) as server:
-        (found,) = server.nodes.values()
-        found.cluster = bytes(len(node.cluster))
+    server = Server()
+    (address,) = server.addresses
+    found = server.nodes[address] = StatusNode(address, server.store)
+    found.cluster = bytes(len(node.cluster))
+    with server:
         yield found
 
 

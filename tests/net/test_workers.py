@@ -107,7 +107,7 @@ def processes(folder: Path, index: int) -> int:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs sigtimedwait")
 def test_a_worker_that_is_starting_gets_a_reload_once_it_is_ready(tmp_path: Path) -> None:
-    crew = supervisor({"w-0": ["reload ready reloaded left"]}, tmp_path, keys="certs")
+    crew = supervisor({"w-0": ["reload ready reloaded left"]}, tmp_path, certs="certs")
     run(crew)
     assert (crew.error, processes(tmp_path, 0)) == (None, 1)
 
