@@ -144,8 +144,8 @@ async def _find_items(view: View, key: bytes, *, atomic: bool) -> Json | None:
         if not found and cursor is None:
             return None
         place = await view.client.ring(item_key(key, b""))
-    except (BadRequestError, TooLargeError):
-        # The cluster's data format has no items, or the key is too long for any.
+    except TooLargeError:
+        # The key is too long for any items.
         return None
     except AccessDeniedError:
         raise

@@ -15,7 +15,7 @@ from dynafast.dynamodb.tables.schema import Sized
 from dynafast.limits import TTL_MAX_MS
 
 STATE, LOCK = b"DS1", b"DL1"  # the kind of envelope, and the version of its format
-STREAMED = b"DS2"  # a state that is pinned or has an outbox, which an older gateway would drop
+STREAMED = b"DS2"  # a state that is pinned or has an outbox
 STATES = (STATE, STREAMED)
 GRACE_S = 60.0  # an item outlives its TTL attribute by so long
 PLACEHOLDER_S = 60.0

@@ -28,8 +28,8 @@ from dynafast.errors import AccessDeniedError
 
 KEY = layout.CATALOG_KEY
 FORMAT = b"DT1"
-COMPOUND_FORMAT = b"DT2"  # with an index key of several attributes, whose entries an older gateway would get wrong
-STREAMS_FORMAT = b"DT3"  # with streams: an older gateway would write without a record, or purge unpublished ones
+COMPOUND_FORMAT = b"DT2"  # with an index key of several attributes
+STREAMS_FORMAT = b"DT3"  # with streams
 FORMATS = (FORMAT, COMPOUND_FORMAT, STREAMS_FORMAT)
 LEASE_S = 0.25
 READS_S = 1.0  # for so long after the end of a lease, the items of a deleted table are still whole

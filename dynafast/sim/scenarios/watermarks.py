@@ -237,7 +237,7 @@ def barrier_just_after_a_wrong_step(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3)
 def value_written_after_a_reset(cluster: ScenarioCluster) -> None:
-    """An earlier release resets the clocks, and leaves the watermark a year ahead. Later comes another reset."""
+    """A store has its watermark a year ahead, as a reset before release 0.5.0 left it. Later comes another reset."""
     _set_clocks(cluster, YEAR_MS)
     lease = _Lease(cluster, wait_s=2 * SETTLED_S)
     lease.open()
