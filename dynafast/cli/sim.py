@@ -13,6 +13,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from dynafast.advice import command_line
 from dynafast.cli.durations import Duration
 from dynafast.cli.explore import explore_seeds, replay_schedule
 from dynafast.cli.main import Exit
@@ -322,7 +323,9 @@ def _play(names: Sequence[str], broken: frozenset[str], html: Path | None) -> in
             raise click.UsageError(f"--html shows a cluster, and the scenario {name} runs without one")
         recorder = None if html is None else Recorder()
         violation, digest = play(name, bugs=broken, recorder=recorder)
-        _show(recorder, html, f"Scenario {name}", broken, violation, f"dynafast sim --scenario {name}")
+        _show(
+            recorder, html, f"Scenario {name}", broken, violation, command_line("dynafast", "sim", "--scenario", name)
+        )
         if violation is None:
             click.echo(f"sim: ok scenario={name} digest={digest}")
         else:

@@ -1,5 +1,7 @@
 """A command that dynafast prints does what its message says when it is pasted into a shell."""
 
+import ast
+import re
 import shlex
 import subprocess
 
@@ -7,12 +9,17 @@ import pytest
 
 from dynafast.access import Level
 from dynafast.advice import Blank, command_line
+from dynafast.cli.main import _COMMANDS
 from dynafast.cli.output import print_text
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
+from tests.sources import ROOT, python_nodes
 from tests.tools import need
 
 WORDS = ["plain", "", "two  spaces", "it's", "back\\slash\\", "\\'", '"$HOME"', "=ls", "~", "#*", "{a,b}", "!x", "ä"]
+
+# A program with its subcommands and options, up to a value that follows them.
+OPEN_COMMAND = re.compile(rf"\b(dynafast ({'|'.join(_COMMANDS)})|redis-cli|redis-server)( [a-z]+)?( [A-Z]+| --\S+)* $")
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
@@ -21,6 +28,16 @@ def test_every_shell_passes_the_same_words(shell, tmp_path):
     line = command_line("printf", "%s\\n", *WORDS, Blank("NAME"))
     done = subprocess.run([shell, "-c", line], capture_output=True, text=True, check=True, cwd=tmp_path)
     assert done.stdout.splitlines() == [*WORDS, "NAME"]
+
+
+def test_no_command_is_built_as_text():
+    found = []
+    for path in (ROOT / "dynafast").rglob("*.py"):
+        for node in python_nodes(path):
+            parts = node.values[:-1] if isinstance(node, ast.JoinedStr) else []
+            texts = [part.value for part in parts if isinstance(part, ast.Constant)]
+            found += [(path.name, text) for text in texts if OPEN_COMMAND.search(text)]
+    assert found == [], "build these with dynafast.advice.command_line"
 
 
 def test_a_command_is_never_wrapped(capsys, monkeypatch):
