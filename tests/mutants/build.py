@@ -1,8 +1,9 @@
-"""``build.py MODULE...``: compiles modules of the tree in the current directory, as its ``setup.py`` does, at -O0."""
+"""``build.py FILE...``: compiles the modules that are made of these files, as the tree's ``setup.py`` does, at -O0."""
 
 import runpy
 import signal
 import sys
+from pathlib import Path
 
 from setuptools import setup
 
@@ -12,7 +13,10 @@ def main() -> None:
     # Otherwise Ctrl-C would end this process with the same status as an error in the source.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     script = runpy.run_path("setup.py")
-    extensions = [extension for extension in script["extensions"] if extension.name in sys.argv[1:]]
+    changed = {Path(file).resolve() for file in sys.argv[1:]}
+    extensions = [
+        one for one in script["extensions"] if changed.intersection(map(Path.resolve, script["inputs_of"](one)))
+    ]
     for extension in extensions:
         extension.extra_compile_args.append("-O0")
     setup(

@@ -26,7 +26,6 @@ CAN_LOSE_DATA = (
     "dynafast/core/cluster/*",
     "dynafast/core/copies/*",
     "dynafast/core/feed/*",
-    "dynafast/core/formats/*",
     "dynafast/core/gc/*",
     "dynafast/core/health/timekeeper.py",
     "dynafast/core/membership/*",

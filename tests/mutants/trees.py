@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from importlib.util import cache_from_source
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from click import ClickException
 
@@ -67,24 +67,37 @@ def module_of(root: Path, path: str) -> str:
 
 
 @contextmanager
-def changed_tree(original: Path, sources: Mapping[str, str], cache: Path) -> Iterator[Path]:
-    """Yield a temporary copy of a tree in which some files have other *sources*. Raises BrokenTreeError."""
-    with tempfile.TemporaryDirectory(prefix="tree-", dir=original.parent) as directory:
+def changed_tree(
+    original: Path,
+    sources: Mapping[str, str],
+    cache: Path,
+    *,
+    parent: Path | None = None,
+    progress: IO[str] | None = None,
+) -> Iterator[Path]:
+    """Yield a temporary copy of a tree in which some files have other *sources*. Raises BrokenTreeError.
+
+    The copy is in the directory *parent*, or else beside the original. The build reports to the file *progress*.
+    """
+    with tempfile.TemporaryDirectory(prefix="tree-", dir=parent or original.parent) as directory:
         tree = Path(directory).resolve()
         copy_package(original, tree)
         for path, source in sources.items():
             (tree / path).write_text(source, "utf-8")
             # Python would trust its bytecode if the mutant had the same size, and was written in the same second.
             Path(cache_from_source(tree / path)).unlink(missing_ok=True)
-        if compiled := {module_of(tree, path) for path in sources if not path.endswith(".py")}:
-            _compile(tree, compiled, cache)
+        if compiled := [path for path in sources if not path.endswith(".py")]:
+            _compile(tree, compiled, cache, progress)
         yield tree
 
 
-def _compile(tree: Path, modules: Iterable[str], cache: Path) -> None:
+def _compile(tree: Path, paths: Iterable[str], cache: Path, progress: IO[str] | None) -> None:
     environment = {"DYNAFAST_BUILD_CACHE": str(cache.resolve()), **_environment(tree)}
-    command = [sys.executable, "-P", HERE / "build.py", *modules]
-    built = subprocess.run(command, cwd=tree, env=environment, capture_output=True, text=True, check=False)
+    command = [sys.executable, "-P", HERE / "build.py", *paths]
+    output = progress or subprocess.DEVNULL
+    built = subprocess.run(
+        command, cwd=tree, env=environment, stdout=output, stderr=subprocess.PIPE, text=True, check=False
+    )
     if built.returncode < 0:
         raise ClickException(f"the compiler was ended by signal {-built.returncode}")
     if built.returncode:
