@@ -20,7 +20,7 @@ COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
 REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
     print(*tomllib.load(open("pyproject.toml", "rb"))$(1), sep="\n")'
 
-.PHONY: build demo test test-slow test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
+.PHONY: build demo test test-slow test-bugs test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
 .DEFAULT_GOAL := build
 
 # Everything for development. `make demo` and `make test` install and compile only what they need.
@@ -75,8 +75,14 @@ test-slow: build $(VENV)/libraries $(VENV)/dynalite/installed
 	@$(BIN)/python -m pytest --quiet -m alone
 	@$(PYTEST) --suite slow -m 'not alone'
 
+# The tests that inject bugs into compiled code run on a copy, since the shipped modules have none.
+WITH_BUGS := $(BIN)/python -m tests.bugs
+test-bugs: $(VENV)/built $(VENV)/test
+	@$(WITH_BUGS) -m pytest --numprocesses 2 --quiet --suite bugs
+	@$(WITH_BUGS) -m tests.bugs.reach
+
 test-all: test
-	@$(MAKE) --no-print-directory test-slow
+	@$(MAKE) --no-print-directory test-bugs test-slow
 
 lint: build $(VENV)/lint
 	$(BIN)/ruff check

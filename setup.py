@@ -65,7 +65,7 @@ LEVELS = {
     | {"counting", "get", "records", "table"}  # and of a read
     | {"page", "range_options", "ranges", "scanning", "slices"}  # and of a range
     | {"clock", "coordinator", "keys", "pools", "reactor", "view"},  # every request passes through these
-    "-Og": {"bugs", "hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
+    "-Og": {"hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
 # `dynafast bench` does not run there.

@@ -12,8 +12,6 @@ May not: read a clock, or decide which peers to trust.
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected
-
 cdef enum:
     LEASE_MS = 1000                 # timestamps are saved this far ahead, so that few of them cost a write
     STEP_MS = 1000                  # a smaller correction is drift, not a step
@@ -75,16 +73,13 @@ cdef class Clock:
         """
         self.now_ns = now_ns
         self.system_ms = max(system_ms, 0)
-        if injected("system-clock"): self.started, self.steady_ms = False, 0
         if not self.started:
-            if injected("start-at-system-time"): self.steady_ms = 0
             if self.steady_ms == 0:
                 self.steady_ms = self.system_ms
             self.offset_us = self.steady_ms * 1000 - now_ns // 1000
             self.stepped_ns = self.stepped_ns or now_ns
             self.started = True
         self.steady_ms = (now_ns // 1000 + self.offset_us) // 1000
-        if injected("follow-own-clock"): self.step(self.system_ms)
         if self.alone:
             self.step(self.system_ms)
         return 0
@@ -126,7 +121,6 @@ cdef class Clock:
             return 0
         if self.is_future(time) and not self.verified:
             self.step(min(<int64_t>time_to_ms(time), self.system_ms))
-        if injected("follow-far-time"): self.last = time
         if not self.is_future(time):
             self.last = time
         return 0
@@ -143,12 +137,10 @@ cdef class Clock:
         """
         if not self.verified:
             self.observe(epoch)
-        if injected("follow-far-epoch"): return True
         if not self.is_future(epoch):
             return True
         return epoch <= self.known_epoch + ms_to_time(EPOCH_SLACK_MS)
 
     cpdef uint64_t floor(self, uint64_t epoch) noexcept:
         """Return the time up to which GC may have collected writes; 0 if the epoch is from the far future."""
-        if injected("epoch-as-time"): return epoch
         return 0 if self.is_future(epoch) else epoch

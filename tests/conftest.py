@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, settings
 
 from tests import suites
 from tests.progress import Progress
+from tests.tools import need_compiled_bugs
 
 # No limits on wall-clock time: a shared machine can pause at any moment.
 settings.register_profile("suite", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
@@ -31,6 +32,11 @@ def _reset_logging():
         sys.modules["structlog"].reset_defaults()
 
 
+def pytest_runtest_setup(item):
+    if item.get_closest_marker("compiled_bugs"):
+        need_compiled_bugs()
+
+
 def pytest_collection_finish():
     gc.collect()
     gc.freeze()
@@ -39,8 +45,8 @@ def pytest_collection_finish():
 def pytest_addoption(parser):
     parser.addoption(
         "--suite",
-        choices=["lint", "quick", "slow"],
-        help="only the tests of `make lint`, `make test` or `make test-slow`",
+        choices=["lint", "quick", "bugs", "slow"],
+        help="only the tests of `make lint`, `make test`, `make test-bugs` or `make test-slow`",
     )
 
 
@@ -51,9 +57,7 @@ def pytest_configure(config):
 
 def pytest_ignore_collect(collection_path, config):
     """The other suites do not even import the slow files, which need more packages."""
-    if config.option.suite == "lint" and not suites.is_lint(collection_path):
-        return True
-    if config.option.suite == "quick" and not suites.has_quick_tests(collection_path):
+    if config.option.suite in suites.ENTRIES and not suites.has_tests(config.option.suite, collection_path):
         return True
     return None
 
@@ -62,4 +66,5 @@ def pytest_ignore_collect(collection_path, config):
 def pytest_collection_modifyitems(config, items):
     if config.option.suite is not None:
         items[:] = [item for item in items if suites.suite_of(item) == config.option.suite]
-        items.sort(key=lambda item: suites.has_quick_tests(item.path))  # short files last, so that workers end together
+        # Short files come last, so that the workers end together.
+        items.sort(key=lambda item: suites.has_tests("quick", item.path))

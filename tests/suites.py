@@ -1,4 +1,4 @@
-"""Which tests `make lint` and `make test` run. `make test-slow` runs all others, so no test can be left out."""
+"""Which tests `make lint`, `make test` and `make test-bugs` run. `make test-slow` runs all others."""
 
 from functools import cache
 from pathlib import Path
@@ -6,7 +6,10 @@ from pathlib import Path
 TESTS = Path(__file__).parent
 
 # These read the source instead of running it.
-LINT = ["test_fault_points.py", "test_layers.py", "test_names.py"]
+LINT = ["bugs/test_patches.py", "test_layers.py", "test_names.py"]
+
+# The tests in these that have the mark `compiled_bugs` run on the copy with those bugs.
+BUGS = ["bugs", "sim", "core/test_hinted_handoff.py", "ext/test_replica.py"]
 
 # These need no system packages. Their tests are quick unless they have one of `SLOW_MARKS`.
 QUICK = [
@@ -17,20 +20,19 @@ QUICK = [
     *("storage/test_conformance.py", "web/test_view.py", "load/test_verdicts.py"),
 ]
 SLOW_MARKS = {"slow", "alone", "hypothesis"}  # Hypothesis marks its property tests itself
+ENTRIES = {"lint": LINT, "quick": QUICK, "bugs": BUGS}
 
 
 @cache
-def has_quick_tests(path):
-    """Whether a file or a directory is in `QUICK`, lies in such a directory, or contains an entry of it."""
-    return any(path.is_relative_to(TESTS / name) or (TESTS / name).is_relative_to(path) for name in QUICK)
-
-
-def is_lint(path):
-    return any(path == TESTS / name for name in LINT)
+def has_tests(suite, path):
+    """Whether a file or a directory is an entry of a suite, lies in such a directory, or contains an entry."""
+    return any(path.is_relative_to(TESTS / name) or (TESTS / name).is_relative_to(path) for name in ENTRIES[suite])
 
 
 def suite_of(item):
-    if is_lint(item.path):
+    if has_tests("lint", item.path):
         return "lint"
     marks = {mark.name for mark in item.iter_markers()}
-    return "quick" if has_quick_tests(item.path) and marks.isdisjoint(SLOW_MARKS) else "slow"
+    if "compiled_bugs" in marks and has_tests("bugs", item.path):
+        return "bugs"
+    return "quick" if has_tests("quick", item.path) and marks.isdisjoint(SLOW_MARKS) else "slow"

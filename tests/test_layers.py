@@ -47,7 +47,7 @@ REPLICA = [
 ]
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
-    "": ["probes", "bugs", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states", "pools", "staging"],
+    "": ["probes", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states", "pools", "staging"],
     "client": [
         "arguments",
         "messages",

@@ -10,7 +10,7 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 455),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 454),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
     (r"folders?", "directory", 251),
@@ -30,7 +30,6 @@ RETIRED = [
     (r"c[ao]mes? to rest", "converge", 12),
     (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 64),
 ]
-FAULT_POINTS = 174  # a new injected bug should replace a small named rule, as those of rules.pyx do
 
 
 @cache
@@ -84,9 +83,3 @@ def test_a_retired_word_gets_no_more_frequent(pattern, better, allowed):
     count = sum(1 for _ in re.finditer(f" (?:{pattern})(?= )", all_words()))
     assert count <= allowed, f"write {better} instead"
     assert count == allowed, f"lower its count in RETIRED to {count}"
-
-
-def test_compiled_code_gets_no_more_fault_points():
-    count = sum(text.count('injected("') for path, text in sources().items() if path.parts[0] == "_ext")
-    assert count <= FAULT_POINTS, "let the bug replace a small named rule instead"
-    assert count == FAULT_POINTS, f"lower FAULT_POINTS to {count}"

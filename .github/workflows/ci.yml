@@ -28,7 +28,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/dynafast
-          key: compiled-${{ matrix.stage }}-${{ hashFiles('_ext/**', 'bench/_ext/**', 'setup.py', 'tests/upgrade/releases.py') }}
+          key: compiled-${{ matrix.stage }}-${{ hashFiles('_ext/**', 'bench/_ext/**', 'tests/bugs/**', 'setup.py', 'tests/upgrade/releases.py') }}
           restore-keys: compiled-${{ matrix.stage }}-
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.stage == 'slow'

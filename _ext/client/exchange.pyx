@@ -34,7 +34,6 @@ from cpython.ref cimport Py_DECREF
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.core cimport listen, note_latency, quiet_s
 from dynafast._ext.client.hedging cimport OVERDRAFT
 from dynafast._ext.client.link cimport OPEN, Ticket

@@ -35,7 +35,6 @@ cdef class Degradation:
         *sloppy_range*: the request is a RANGE, which first tries its usual quorum with fallbacks.
         """
         cdef str address = choice.next_with_quorum(failure)
-        if injected("degrade-at-first-refusal"): address = None
         if address is not None:
             return address
         if sloppy_range and self.request.preferred is None:
@@ -60,7 +59,6 @@ cdef class Degradation:
             _cap(options, "dw", reachable)
         if options == before:
             return False
-        if injected("degrade-as-new-write"): self.request.fields = wrong.as_new_write(self.request)
         self.lowered = True
         return True
 

@@ -23,7 +23,6 @@ from libc.string cimport memcmp, memcpy, memset
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time, time_to_ms
 from dynafast._ext.codec cimport load_be, store_be
 from dynafast._ext.data.change cimport ADD, CALLER, DELETE, RUN, SET, Change
@@ -165,7 +164,6 @@ cdef class Register:
         cdef uint64_t oldest, kept = ms_to_time(KEPT_MS)
         cdef bytes listed
         cdef uint8_t *to
-        if injected("forget-before-timeout"): kept //= 2
         while size >= KEPT_MIN * CHANGE_SIZE:
             oldest = load_be(first + 8, 8) & ~REFUSED
             if size < KEPT_MAX * CHANGE_SIZE and oldest + kept >= self.version:
@@ -321,8 +319,6 @@ cdef Register _noted(Register after, Change change, int64_t result):
 
 cdef inline bint _lists_any_outcome(Change change) noexcept:
     """Whether the state lists a change even if it does nothing. Another copy may still come, and must do nothing either."""
-    if injected("forget-refusal"): return False
-    if injected("forget-refusal-after-own-copy"): return change.unanswered & CALLER != 0
     return change.unanswered != 0
 
 
@@ -407,7 +403,6 @@ cdef uint64_t _covering_time(Register register) noexcept:
     cdef const uint8_t *listed = register.listed
     cdef uint64_t time = max(register.version, register.forgotten)
     cdef Py_ssize_t i
-    if injected("time-misses-outcomes"): return register.version
     for i in range(PyBytes_GET_SIZE(register.listed) // <Py_ssize_t>CHANGE_SIZE):
         time = max(time, load_be(listed + i * CHANGE_SIZE + 8, 8) & ~REFUSED)
     return time

@@ -22,7 +22,6 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
 from libc.string cimport memcmp, memcpy
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.positions cimport leading_position
 
@@ -217,9 +216,7 @@ cdef class HotRecords:
         """Drop a key's record, its guest and its digest, if they are there."""
         cdef Py_ssize_t key_size = len(key)
         cdef Cell *cell = self._cell(leading_position(key), _chars(key), key_size)
-        cdef bint with_digest = self.digests.size > 0
-        if injected("digest-outlives-record"): with_digest = False
-        if with_digest:
+        if self.digests.size > 0:
             self.digests.forget(key)
         if self.guests:
             self.guests.pop(key, None)
@@ -240,7 +237,6 @@ cdef class HotRecords:
     cdef bint expects(self, bytes key, uint32_t epoch) except -1:
         """Whether the result of a read is still valid: since `expect` neither the key nor the epoch has changed."""
         cdef Guest guest = self.guests.get(key)
-        if injected("cache-stale-read"): return True
         return guest is not None and guest.epoch == epoch
 
     cdef int arrive(self, bytes key, bytes stored, uint32_t epoch) except -1:

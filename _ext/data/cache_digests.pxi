@@ -108,7 +108,6 @@ cdef class Digests:
 
     cdef uint64_t _tag(self, bytes key) noexcept:
         cdef uint64_t region = load_be(_chars(key), 2) >> (16 - REGION_BITS) if PyBytes_GET_SIZE(key) >= 2 else 0
-        if injected("digest-by-position"): key = key[:8]
         return siphash13(key, self.secret + _generations(self)[region]) & ~<uint64_t>MARKS | TAKEN
 
     cdef Table *_table(self, uint64_t tag) noexcept:

@@ -15,7 +15,6 @@ of its dot, which no accepted state has.
 
 from dynafast.storage.interface import Batch, Family
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.data.atomic cimport (
     STEPS,
@@ -40,10 +39,8 @@ cdef bint is_garbage(Record record, Clock clock) noexcept:
 cdef Record with_lean_promise(Record held, uint64_t ballot, Clock clock):
     """Return *held* with a promise, and without its value if that has expired both here and for the leader."""
     cdef Register register = register_of(held)
-    if injected("promise-rewrites-value"): return with_promise(held, ballot)
     if not (is_garbage(held, clock) and register.is_over(ballot)):
         return with_promise(held, ballot)
-    if injected("promise-accepts-expiry"): return with_register(register.ended(ballot, ballot), ballot + 1, ballot)
     return _lean_promise(held, register, ballot)
 
 

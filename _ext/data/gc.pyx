@@ -10,7 +10,6 @@ cimport cython
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport UINT64_MAX
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Cursor
 from dynafast._ext.data.atomic cimport accepted
@@ -70,7 +69,6 @@ cdef uint64_t _next_review(Record marker, uint64_t now) noexcept:
 cdef int _put_marker(object batch, bytes object_key, Record record, const Local *local, uint64_t now) except -1:
     """Add to *batch* that a record loses its expired values. The deletion makes the store erase their bytes."""
     cdef Record marker = without_expired_values(record, now)
-    if injected("marker-keeps-value"): return 0
     if marker.expiry() != record.expiry() and marker.hash() == record.hash():
         batch.delete(_OBJECTS, object_key)
         batch.put(_OBJECTS, object_key, stored_bytes(marker, local))
@@ -140,7 +138,6 @@ cdef class GarbageCollector:
         """
         cdef Local local
         cdef Record record = self.records.cached(object_key, self.records.partition_of(object_key), &local, borrow=True)
-        if injected("index-skips-cached"): return record is not None
         if record is None or record.entry_count == 0:
             return False
         if gc_due(record) == UINT64_MAX:
@@ -199,7 +196,6 @@ cdef class GarbageCollector:
                 continue
             cost += record.value_bytes() // COST_SIZE
             last, time = gone_at(record.last), gc_due(record)
-            if injected("end-of-newest"): last = time = gone_at(record.expiry())
             if last <= now:                 # its hints go too, since their targets no longer need it
                 expired.append((key, record))
                 batch.delete(_OBJECTS, key)

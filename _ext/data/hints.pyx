@@ -14,7 +14,6 @@ from dynafast.storage.interface import Batch, Family, walk
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.record cimport HINTS_MAX, stored_bytes
 from dynafast._ext.data.records cimport CHUNK, NONE
 
@@ -102,7 +101,6 @@ cdef class Hints:
         """
         cdef Local local
         cdef Record held = self.records.load(object_key, &local)
-        if injected("blind-hint-ack"): digest = held.hash()
         if held.entry_count and held.hash() != digest:
             return False
         self.replace(target, object_key, held, &local, ())

@@ -30,7 +30,6 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport UINT64_MAX
 from libc.string cimport memcpy
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport load_be, put_raw, reserve, store_be
 from dynafast._ext.data.pieces cimport Pieces
@@ -131,7 +130,6 @@ cdef class Journal:
         """Invalidate the checkpoint of a partition with the next change of the store. Too early does no harm."""
         self.dirty[partition] = True
         (<Pieces>self.pieces).clear(partition)
-        if injected("keep-checkpoint"): return 0
         return put_item(self.voids, VOID, <uint32_t>partition, 0)
 
     cdef int replace_tree(self, Py_ssize_t partition, MerkleTree tree) except -1:
@@ -159,7 +157,6 @@ cdef class Journal:
     cdef int rollback(self, Py_ssize_t mark) except -1:
         cdef Item item
         cdef const uint8_t *at = self.pending.data + mark
-        if injected("keep-refused-deltas"): return 0
         while at < self.pending.data + self.pending.size:
             at = read_item(at, &item)
             if item.kind == DELTA and item.value:
@@ -274,9 +271,7 @@ cdef class Journal:
         cdef bytes key, header = self.disk.read(_MERKLE, _HEADER)
         if header is None or len(header) != 24:
             return False
-        stale = _number_at(header, 0) + 1 != self.disk.boot
-        if injected("trust-stale-trees"): stale = False
-        if stale:
+        if _number_at(header, 0) + 1 != self.disk.boot:
             return False
         self.first, self.indexed = _number_at(header, 8), _number_at(header, 16)
         self.last = self.first - 1
@@ -293,7 +288,6 @@ cdef class Journal:
             for key, value in page:
                 if isinstance(value, CorruptRecordError):
                     return False
-                if injected("ignore-gap"): self.last = _number_at(key, 1) - 1
                 if _number_at(key, 1) != self.last + 1:
                     return False
                 self.last = _number_at(key, 1)
@@ -307,7 +301,6 @@ cdef class Journal:
         cdef Pieces pieces = self.pieces
         cdef Py_ssize_t leaf, partition
         cdef bint is_indexed = number <= self.indexed
-        if injected("forget-unindexed"): is_indexed = True
         self.size += ENTRY_OVERHEAD + PyBytes_GET_SIZE(entry)
         if not is_indexed:
             self._collect(at, end)

@@ -11,7 +11,6 @@ from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.atomic cimport CHANGE_SIZE, KEPT_MS, ChangeOutcome, Register, listed_outcome
@@ -70,7 +69,6 @@ cdef Py_ssize_t count_unlogged(Register register, OutcomeLog log) noexcept:
 
 cdef inline bint _has_gap(Register chosen, Py_ssize_t unlogged) noexcept:
     """Whether a state's list does not reach back to the log, because another leader has made many changes."""
-    if injected("outcome-log-ignores-gaps"): return False
     return unlogged == _count_listed(chosen)
 
 

@@ -13,7 +13,6 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t
 
-from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.codec cimport Buffer, Cursor, put_bytes, read_bytes
 from dynafast._ext.data.record cimport HINTS_MAX, Record, decode_record
@@ -196,14 +195,12 @@ cdef class PageMerger:
         """
         cdef bytes start = first, end = last + b"\0", key = first
         cdef list found
-        if injected("stream-overwrites"): return last
         for _ in range(SCANS_MAX):
             found = self.replica.stored(self.partition, start, end, limit)
             if not found:
                 return last
             for key, value in found:
                 held[key] = isinstance(value, bytes)
-            if injected("stream-over-corrupt"): wrong.forget_corrupt(held)
             start = key + b"\0"
         return key
 

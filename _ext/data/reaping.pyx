@@ -11,7 +11,6 @@ from dynafast.storage.interface import Batch, Family
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.atomic cimport Register, is_atomic, register_of
 from dynafast._ext.data.record cimport load_stored
@@ -33,7 +32,6 @@ cdef bint has_atomic_value(bytes object_key, Record record) except -1:
         register = register_of(record)
     except CorruptRecordError:
         return True
-    if injected("collect-lean-promise"): return register.value is not None
     return register.value is not None or register.version > record.dots[0].time
 
 
@@ -107,7 +105,6 @@ def reap(Trees trees not None, list keys not None, bytes digests not None):
     cdef dict found = {}
     for i in range(len(keys)):
         holds, held = _compare(records, keys[i], number_at(digests, i))
-        if injected("reap-unchecked") and held is not None: holds = SAME
         if holds == SAME:
             found[keys[i]] = held
     if not found:

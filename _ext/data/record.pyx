@@ -20,7 +20,6 @@ from libc.string cimport memcmp, memcpy, memset
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport store_be
 from dynafast._ext.data.retried cimport shown_time
 from dynafast._ext.xxh3 cimport hash_raw
@@ -257,7 +256,6 @@ cdef class Record:
         """Return the timestamp of the highest rank. GC keeps the record until then. Atomic keys have none, so 0."""
         cdef Py_ssize_t i
         cdef uint64_t stamp = 0
-        if injected("gc-forgets-rank"): return 0
         for i in range(self.dot_count):
             stamp = max(stamp, self.dots[i].rank)
         return stamp

@@ -117,7 +117,6 @@ cdef void _lead_with_shown(uint8_t *names, Py_ssize_t count, Record record, uint
     """Move the name of the newest value that a client sees at *now* to the front of *names*."""
     cdef const Version *shown = NULL
     cdef Py_ssize_t i
-    if injected("touch-expired-twin"): return
     for i in range(record.dot_count):
         if (shown == NULL or record.dots[i].time >= shown.time) and _is_live(&record.dots[i], now):
             if not record.hidden(i):

@@ -31,7 +31,6 @@ cdef inline uint64_t _outranked_at(const Version *version) noexcept:
     """
     if version.rank <= version.time:
         return 0
-    if injected("sweep-forgets-rank"): return 0
     return min(version.rank, _MARK_MAX) + ms_to_time(RETRY_EXPIRING_MS)
 
 

@@ -15,7 +15,6 @@ cdef Rank named_rank(const Version *version) noexcept:
 
 cdef Rank named_floor(const Version *version) noexcept:
     """Return the floor of a version. One of format 4 has no name, and wins every tie."""
-    if injected("floor-without-name") and not is_overwrite(version): return Rank(version.floor, UINT64_MAX)
     return Rank(version.floor, UINT64_MAX if version.floor and not version.ranked_once else version.floor_name)
 
 
@@ -72,7 +71,6 @@ cdef void _drop_below_floor(Record record) noexcept:
     cdef const Version *found = _winner(record)
     cdef Version winner
     cdef Py_ssize_t i, kept = 0
-    if injected("keep-outranked"): return
     if found == NULL:
         return
     winner = found[0]

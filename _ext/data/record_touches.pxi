@@ -63,7 +63,6 @@ cdef inline void _join_marks(Version *version, const Version *other) noexcept:
     version.rank, version.floor = max(version.rank, other.rank), max(version.floor, other.floor)
     if _is_touched_later(other, version):
         version.touched, version.expiry = other.touched, other.expiry
-        if injected("marker-hides-touch"): return
         if version.size < 0:                # this replica took the value for expired, and has kept only its rank
             Py_XINCREF(other.owner)
             version.value, version.size, version.owner = other.value, other.size, other.owner
@@ -77,5 +76,4 @@ cdef uint64_t _hash_marks(const Version *version, uint64_t digest) except? 0:
     store_be(&packed[16], version.floor, 8)
     store_be(&packed[24], version.touched, 8)
     store_be(&packed[32], version.expiry if version.touched else 0, 8)
-    if injected("unhashed-touch"): return digest
     return hash_raw(packed, sizeof(packed), 0)

@@ -16,7 +16,6 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport UINT64_MAX
 from libc.string cimport memcpy, memset
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport store_be
 from dynafast._ext.data.positions cimport leading_position
@@ -52,7 +51,6 @@ cdef bint _expires_with_its_values(Record record) noexcept:
         if record.dots[i].size < 0 or record.dots[i].expiry == 0:
             return False
         last = max(last, last_of(&record.dots[i]))
-    if injected("replace-lowers-last"): return last > 0
     return 0 < last == record.last and gc_due(record) == gone_at(last)
 
 
@@ -63,8 +61,6 @@ cdef bint _digest_tells_all(Record record, const Local *local, uint64_t boot) no
     only in the version of a retry, which several nodes may have made.
     """
     cdef Py_ssize_t i
-    if injected("replace-private-part"): return is_lasting(record)
-    if injected("replace-expiring"): return local.hint_count == 0 and local.boot != boot
     for i in range(record.dot_count):
         if record.dots[i].counter == 1 and record.dots[i].actor == write_name(record.dots[i].id):
             return False
@@ -202,7 +198,6 @@ cdef class Records:
         )
         if self.keeps_digests() and self.mode_at(partition) != NONE:
             self.hot.digests.note(object_key, record.hash(), _digest_tells_all(record, local, self.boot))
-            if injected("replace-without-erasure"): return 0
             if record.last != UINT64_MAX:
                 self.hot.digests.mark_expiring(object_key)
         elif self.hot.digests.size:

@@ -12,7 +12,6 @@ from dynafast.storage.interface import Batch, Family, partition_range, walk
 
 from libc.string cimport memset
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.atomic cimport accepted, is_atomic, promised
@@ -302,7 +301,6 @@ cdef class Replica(Records):
     def _forget_digests(self, partition):
         """Drop the digests of a partition whose records go."""
         span = 2**64 // <object>self.partitions
-        if injected("digest-outlives-partition"): return
         self.hot.digests.forget_positions(partition * span, (partition + 1) * span - 1)
 
     # ---- corrupt records

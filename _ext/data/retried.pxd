@@ -9,7 +9,6 @@ that lead. The stored time must not have it, because clocks follow that.
 
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.record cimport Record, Version, write_name
 
@@ -28,7 +27,6 @@ cdef inline uint64_t shown_time(Record record, const Version *version) noexcept:
     cdef const Version *retry
     if record.dot_count == 1 and version.rank <= version.time:
         return version.time
-    if injected("copies-keep-their-times"): return version.time
     retry = record.find(write_name(version.id), 1)
     if retry == NULL:
         return version.time

@@ -17,7 +17,6 @@ from dynafast.storage.interface import Batch, Family, partition_range
 cimport cython
 from libc.stdint cimport UINT64_MAX
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.journal cimport LEAVES
 from dynafast._ext.data.pieces cimport LargeLeaf, Pieces
 from dynafast._ext.data.positions cimport leading_position
@@ -183,7 +182,6 @@ cdef class Trees:
         if large is None or not self._is_ready(partition):
             return None
         if large.total != tree.nodes[tree.inner + leaf]:
-            if injected("trust-stale-pieces") and len(large.sums) > 1: return large
             pieces.reset(large, tree.nodes[tree.inner + leaf])
         return large
 
@@ -204,7 +202,6 @@ cdef class Trees:
         cdef int wrong = 0
         for leaf, total in totals:
             wrong += self._set_leaf(partition, leaf, total)
-        if injected("unlogged-correction"): self.journal.pending.size = mark
         if wrong:
             self.journal.write(Batch(), mark)
             self.corrected += wrong
@@ -214,7 +211,6 @@ cdef class Trees:
 
     def root(self, Py_ssize_t partition):
         """Return the root of a partition's tree; None (not ready) while the tree is being built, or without a tree."""
-        if injected("half-built-tree") and self.trees[partition] is not None: return self.trees[partition].root()
         return self.trees[partition].root() if self._is_ready(partition) else None
 
     def level(self, Py_ssize_t partition, depth, first, count):
@@ -324,7 +320,6 @@ cdef class Trees:
         except CorruptRecordError as error:
             page = [(b"", error)]
         rows = [(key, _leaf_hash(key, value)) for key, value in page if isinstance(value, Record)]
-        if injected("cut-over-corrupt"): page = rows
         if len(rows) < len(page):
             pieces.forget(number)           # nobody knows what a corrupt record has added to its piece
         else:
@@ -454,9 +449,7 @@ cdef class Trees:
         while partition < self.records.partitions and len(saved) < limit and size < CHECKPOINT_BYTES_MAX:
             self.records.check_partition(partition)
             if self.journal.dirty[partition]:
-                complete = self._is_ready(partition)
-                if injected("checkpoint-half-built"): complete = self.trees[partition] is not None
-                size += self.journal.put_checkpoint(batch, partition, complete)
+                size += self.journal.put_checkpoint(batch, partition, self._is_ready(partition))
                 saved.append(partition)
             partition += 1
         if saved:

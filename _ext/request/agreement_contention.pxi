@@ -23,7 +23,6 @@ cdef enum:
 
 cdef inline Py_ssize_t _batch_limit(Register register, OutcomeLog log, uint64_t now) noexcept:
     """Rule 1: return how many changes the next proposal may take. One logged change stays, which links list and log."""
-    if injected("batch-drops-unlogged"): return KEPT_MAX
     return max(0, KEPT_MAX - 1 - min(count_recent(register, now), count_unlogged(register, log)))
 
 
@@ -65,8 +64,6 @@ cdef class Contention:
         A follower also stays one as long as other nodes' clients change the key, or it would start a new contest.
         """
         cdef bint has_followed = 0 < self.follows_until_ns > now_ns - FOLLOW_MS * <int64_t>1_000_000
-        if injected("busy-key-without-home"): return False
-        if injected("follow-for-five-seconds") and has_followed: return False
         return recent + waiting >= BUSY_CHANGES or (has_followed and recent > self.relayed + 1)
 
     cdef bint yields(self, Record own, int64_t rival_ns, int64_t now_ns) noexcept:

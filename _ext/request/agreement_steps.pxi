@@ -24,7 +24,6 @@ cdef class LeaderBallot(Ballot):
     cdef int retract(self) except -1:
         """Note that no seat has stored the proposal, or ever will. So it has applied no change."""
         cdef Change change
-        if injected("unsent-change-is-tried"): return 0
         for change in self.first_tries:
             change.retract_copy()
         return 0
@@ -70,7 +69,6 @@ cdef class LeaderBallot(Ballot):
                 table.backlog.check_deferred(0)
                 return table.backlog.await_read(self)
         except RequestError as error:
-            if injected("drop-own-epoch"): error.details.pop("round", None)
             self.told_ballot, self.told_epoch = error.details.get("ballot", 0), error.details.get("round", 0)
         except StoreError:
             pass
@@ -156,10 +154,9 @@ cdef class Prepare(LeaderBallot):
     cdef int won(self) except -1:
         cdef Record record, newest = None
         cdef uint64_t digest = 0
-        cdef bint outdated = self.epoch != self.table.replica.epoch
         cdef int i
-        if injected("drop-own-epoch"): outdated = False
-        if outdated:                        # GC has begun since the promise: the seats would refuse the state
+        # If GC has begun since the promise, the seats would refuse the state.
+        if self.epoch != self.table.replica.epoch:
             reached("promise-outdated-by-gc")
             return self.agreement.back_off(self)
         for i in range(self.count):
@@ -181,14 +178,11 @@ cdef class Prepare(LeaderBallot):
         cdef bint late = len(waiting) > self.early    # a change may have ended since a response
         cdef bint same = self.majority(pending=False, same=True, digest=digest)
         cdef ChangeRequest request
-        if injected("for-update-joins-late"): late = False
-        if injected("for-update-of-a-minority"): same = True
         if late or not same:
             return None
         for request in waiting:
             if not request.change.for_update:
                 return None
-        if injected("for-update-below-promise") and newest is not None: return register_of(newest)
         return readable(newest, self.table.clock.now())
 
 
@@ -216,7 +210,6 @@ cdef class Accept(LeaderBallot):
         return self.agreement.chosen()
 
     cdef int lost(self) except -1:
-        if injected("retract-sent-change"): self.retract()
         if self.implies_promise:            # the store has refused the only vote, so the outcome is known
             self.retract()
         return LeaderBallot.lost(self)

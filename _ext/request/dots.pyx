@@ -8,7 +8,6 @@ from dynafast.limits import RECORD_MAX, VERSIONS_MAX_COUNT
 
 from libc.stdint cimport UINT64_MAX, uint64_t
 
-from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.record cimport (
     Local,
@@ -46,7 +45,6 @@ cdef object _written_since():
 cdef int check_only(Record held, Record seen) except -1:
     """Refuse a put with the option ``only`` when there is a version that its client was not shown."""
     cdef Py_ssize_t i
-    if injected("ignore-only"): return 0
     for i in range(held.dot_count):
         if not supersedes(seen, &held.dots[i]):
             raise _written_since()
@@ -55,7 +53,6 @@ cdef int check_only(Record held, Record seen) except -1:
 
 cdef int check_remembered(Record known, const Options *options) except -1:
     """Refuse a retry if its first attempt may have been replaced so often that *known* has forgotten its name."""
-    if injected("forget-nothing"): return 0
     if forgets(known, options.sent):
         raise WriteUncertainError(
             "the key has changed too often since the first attempt to tell whether it was applied"
@@ -84,9 +81,6 @@ cdef class DotIssuer:
         """
         cdef uint64_t age = max_age(options.ttl_ms), now = self.table.clock.now()
         cdef uint64_t floor = self.table.clock.floor(self.table.replica.epoch)
-        if injected("ended-put"): age = max_age(0)
-        if injected("old-put"): age = now
-        if injected("late-put"): floor = 0
         return options.sent + age < now or options.sent < floor
 
     cdef Record settled(self, Version *version, Record known, const Options *options):
@@ -107,29 +101,21 @@ cdef class DotIssuer:
         self, bytes key, Version *version, Record held, Record seen, const Options *options, Local *local
     ) except -1:
         """Give a new version, which has its time, a dot and an expiry. *local* becomes the record's private part."""
-        cdef uint64_t expiry
-        cdef bint is_retry = options.retry
         if not options.overwrite:
             self._check_limits(version.size, held, seen)
-        if injected("new-dot"): is_retry = False
-        if is_retry:
+        if options.retry:
             self._retry_dot(version, seen, options.sent)
         else:
             self._choose_dot(key, version, held, seen, local)
             local.actor = version.actor
             local.boot = self.boot
             local.counter = version.counter
-        expiry = _expiry_of(version, options)
-        if injected("ends-apart") and expiry: expiry = self.table.clock.now() + ms_to_time(options.ttl_ms)
-        version.expiry = expiry
+        version.expiry = _expiry_of(version, options)
         return 0
 
     cdef Record added(self, const Version *version, Record held, Record seen):
         """Return the record with a version that has its dot and its rank."""
         cdef Record record = with_put(held, version, seen)
-        if injected("trim-early"): return wrong.trimmed(record)
-        if injected("nameless-version"): return Record(record.context, record.versions)
-        if injected("sweep-while-split"): return record
         if version.size < 0 and (self.table.local_view is not self.table.view or self.table.may_be_split()):
             record.last = UINT64_MAX        # the other side may extend the value, so only agreed GC may take this away
         return record
@@ -176,7 +162,6 @@ cdef class DotIssuer:
             actor = self.table.random64()
         version.actor = actor
         version.counter = local.counter + 1 if ours else 1
-        if injected("counter-from-context"): version.actor, version.counter = wrong.next_dot(self.table.me, held, seen)
         return 0
 
     cdef int _check_limits(self, Py_ssize_t size, Record held, Record seen) except -1:

@@ -12,7 +12,6 @@ from libc.stdint cimport uint8_t, uint64_t
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport Buffer, put_raw, store_be
 from dynafast._ext.data.atomic cimport (
     STEPS,
@@ -21,7 +20,6 @@ from dynafast._ext.data.atomic cimport (
     is_atomic,
     promise_of,
     register_of,
-    with_promise,
     with_register,
 )
 from dynafast._ext.data.full_disk cimport commit_from_reserve, with_lean_promise
@@ -111,7 +109,7 @@ def promise(Coordinator coordinator not None, list keys not None, uint64_t ballo
     Returns for each key the seats with which this node has voted, or 0.
     """
     cdef list seats = [0] * len(keys)
-    cdef bint is_full = coordinator.replica.disk.full, matches
+    cdef bint is_full = coordinator.replica.disk.full
     cdef Record held, record
     cdef Local local
     cdef Py_ssize_t i
@@ -122,14 +120,11 @@ def promise(Coordinator coordinator not None, list keys not None, uint64_t ballo
         for i, key in enumerate(keys):
             if (held := _load(coordinator, key, &local)) is None:
                 continue
-            matches, record = accepted(held) == number_at(states, i), vote(held, ballot, None)
-            if injected("expire-any-state"): matches = True
-            if injected("expire-promised-below"): record = with_promise(held, ballot)
-            if record is None or not matches:
+            record = vote(held, ballot, None)
+            if record is None or accepted(held) != number_at(states, i):
                 continue
             if is_full:
                 record = with_lean_promise(held, ballot, coordinator.clock)
-            if injected("expire-without-promise"): record = held
             coordinator.replica.keep(key, held, record, &local, 0, True)
             seats[i] = _seats(coordinator, key)
     finally:
@@ -153,7 +148,6 @@ def accept(Coordinator coordinator not None, list keys not None, list records no
             if (held := _load(coordinator, key, &local)) is None:
                 continue
             voted = vote(held, accepted(record), record)
-            if injected("expire-accepted-below"): voted = record
             if voted is None:
                 continue
             if voted is not held:

@@ -9,7 +9,6 @@ from dynafast.errors import BadRequestError, StoreError
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, encode_item, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport Register, is_decided, register_of
 from dynafast._ext.data.change cimport READ, Change
@@ -82,17 +81,13 @@ cdef class RangePage(NodeOperation):
 
     cdef int add_atomic(self, bytes key, Record record, bint disputed) except -1:
         cdef Register register
-        cdef bint in_flight = not is_decided(record)
-        if injected("range-without-agreement"): disputed = False
-        if injected("range-below-promise"): in_flight = False
-        if disputed or in_flight:
+        if disputed or not is_decided(record):
             return self.add(key, None, record)
         try:
             register = register_of(record)
         except StoreError:
             return self.add(key, None, record)
         if register.is_over(self.now):
-            if injected("range-expires-alone"): return 0
             return self.add(key, None, record)
         return 0 if register.value is None else self.add(key, register, record)
 

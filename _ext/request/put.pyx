@@ -14,7 +14,6 @@ from cpython.object cimport PyObject
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport MAX_OFFSET, ms_to_time
 from dynafast._ext.data.record cimport (
     Local,
@@ -126,7 +125,6 @@ cdef class Put(Replication):
                 {"time": max(table.clock.now(), table.clock.floor(table.replica.epoch))},
             )
             return REFUSED
-        if injected("ask-nobody") and options.retry: write.found = self.writer.unseen
         if options.retry and write.found is None:
             return ASK_REPLICAS
         if options.durable > table.view.replicas:
@@ -178,7 +176,6 @@ cdef class Put(Replication):
             check_only(known, seen)
             if writer.stamps.is_reserved(write, known):
                 raise RefusedError("the key is about to be overwritten: read it again", code="conflict")
-            if injected("new-home-does-not-ask"): attempt.at_home = True
             if found is None and not attempt.at_home:       # the previous home may have taken another update
                 return ASK_REPLICAS
         self.verdict = judge(&self.version, known, found, &attempt)
@@ -187,7 +184,6 @@ cdef class Put(Replication):
         if self.verdict in (LATE, UNCERTAIN):
             writer.stamps.refuse(write, &self.version, known, &attempt)
             return REFUSED
-        if injected("found-is-done") and record is not None: self.wanted, self.need, self.primaries = 1, 1, 0
         if record is None:
             if attempt.is_retry and not write.options.overwrite and self.version.rank >= floor_of(known).stamp:
                 check_remembered(known, &write.options)     # no floor would drop a second copy
@@ -204,8 +200,6 @@ cdef class Put(Replication):
         the place of both would remove A, which the client never saw.
         """
         cdef Options *options = &self.write.options
-        if injected("touch-rewrites"): options.touch = False
-        if injected("touch-merges") and known.live_count(self.table.clock.now()) > 1: options.touch = False
         if options.touch and not options.retry:
             check_only(known, seen)
         return options.touch
@@ -223,7 +217,6 @@ cdef class Put(Replication):
             if target is not None:
                 table.replica.merge(self.object_key, held, target.id)
             return table.commits.stage(self)
-        if injected("send-before-write"): self.replicate()
         if table.commits.keep(self.object_key, held, record, local, 0 if target is None else target.number):
             self.replaced = held.hash() if held.entry_count else 0
         return table.commits.stage(self)
@@ -297,8 +290,6 @@ cdef inline Record _context_of(Put put):
     cdef Record seen = put.writer.unseen
     if put.write.context is not None:
         seen = read_context(put.write.context, put.key, put.table.seal)
-    if injected("nameless-context"): seen.named = None
-    if injected("endless-context"): seen.last = 0
     return seen
 
 
@@ -323,7 +314,6 @@ cdef inline Record _describe(Attempt *attempt, Put put, Record known):
         attempt.asked = QUORUM if write.found_by_quorum else TOO_FEW
     elif put.need <= 1 and put.wanted <= count_bits(put.view.mine(put.partition)):
         attempt.asked, found = QUORUM, known
-    if injected("bound-without-quorum") and found is None: attempt.asked, found = QUORUM, known
     if found is not None:
         attempt.bound.top, attempt.bound.source = top_of(found), attempt.asked
     return found

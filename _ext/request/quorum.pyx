@@ -21,7 +21,6 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
@@ -290,7 +289,6 @@ cdef class Quorum(NodeOperation):
             ):
                 mask = slot.expected
             add_vote(&votes, slot.host, mask & scope)
-        if injected("count-nodes"): return Tally(votes.count, 8, self.count_in(DONE) + pending * self.count_in(ASKED))
         return count_votes(&votes)
 
     cdef int count_in(self, State state) noexcept:
@@ -597,8 +595,6 @@ cdef Peer _first_unasked(Quorum quorum, tuple peers):
     cdef Peer peer
     cdef int i
     for peer in peers:
-        if injected("no-fallback-that-awaits-a-seat") and peer in quorum.table.view.extras[quorum.partition]: continue
-        if injected("no-fallback-that-leaves") and peer not in quorum.table.view.orders[quorum.partition]: continue
         if quorum.can_ask(peer):
             for i in range(quorum.count):
                 if quorum.slots[i].host == peer.host:

@@ -11,7 +11,6 @@ from dynafast._ext.request.agreement cimport apply_change, release
 
 
 cdef inline bint _is_alone(RequestTable table, Py_ssize_t partition) except -1:
-    if injected("alone-with-one-seat"): return True
     return count_bits(table.view.mine(partition)) >= table.view.replicas and len(table.view.holders[partition]) == 1
 
 
@@ -36,7 +35,6 @@ cdef class LoneRequest(ChangeRequest):
         cdef Record held
         cdef bint unsynced = _is_unsynced(table, self.object_key)
         self.proposer = proposer
-        if injected("read-alone-unsynced") and not self.change.name: unsynced = False
         if unsynced or (self.change.name and not release(proposer, self.object_key)):
             return False
         try:
@@ -110,7 +108,6 @@ cdef class LoneRequest(ChangeRequest):
         return True
 
     cdef int accepted(self) except -1:
-        if injected("change-alone-unsynced"): return self.covered()
         return self.table.commits.await_sync(self)
 
     cdef int rejected(self, object error) except -1:

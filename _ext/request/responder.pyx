@@ -9,7 +9,6 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memset
 
-from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.positions cimport leading_position
@@ -32,7 +31,6 @@ from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPO
 
 cdef bint shows_after_sync(RequestTable table, bytes object_key) except -1:
     """Whether a read must wait for a sync before it counts this node's record of an atomic key."""
-    if injected("read-unflushed"): return False
     return table.replica.unsynced and object_key in table.replica.unsynced
 
 
@@ -92,7 +90,6 @@ cdef int on_store(
     cdef int i, relation
     if table.refuses_early(conn, id):
         return 0
-    if injected("late-frame"): epoch = table.replica.epoch
     if epoch < table.replica.epoch:
         conn.fail(id, "stale-round", f"the record was read before GC epoch {table.replica.epoch}: read it again",
                   {"round": table.replica.epoch})
@@ -138,7 +135,6 @@ cdef int on_store(
         for i in range(local.hint_count):
             known = known or local.hints[i] == target
         kept = target != 0
-        if injected("drop-hint"): target = 0
         relation = held.relation(incoming) if held.entry_count else 2
         if held.entry_count == 0 and table.replica.is_over(incoming):
             relation, target = 1, 0     # as if it were merged, and deleted at once
@@ -148,8 +144,6 @@ cdef int on_store(
                 table.replica.keep(object_key, held, held, &local, target, stage=False)
         else:
             merged = incoming if relation & 2 else held.merged(incoming)
-            if injected("lww-merge"): merged = wrong.newest_only(merged)
-            if injected("merge-by-dots"): merged = wrong.by_dots(held, incoming)
             table.commits.keep(object_key, held, merged, &local, target)
     except ValueError as error:
         conn.fail(id, "bad-request", f"STORE without a record: {error}")
@@ -168,7 +162,6 @@ cdef int on_store(
     if PyBytes_GET_SIZE(record) >= LARGE:
         response.memory = conn.hold(PyBytes_GET_SIZE(record))
     response.sync = table.group or flags & DURABLE
-    if injected("ack-before-flush"): response.sync = False
     table.commits.stage(response)
     return table.commits.bound_staged()
 
@@ -252,7 +245,6 @@ cdef class RecordResponse(NodeOperation):
     """A response to another node that shows a record. It waits until that record is synced."""
 
     cdef int accepted(self) except -1:
-        if injected("vote-before-flush"): return self.covered()
         return self.table.commits.await_sync(self)
 
     cdef int rejected(self, object error) except -1:

@@ -10,7 +10,6 @@ May not: keep state, send, or store. Every function depends on its arguments alo
 
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.record cimport (
     Rank,
     Record,
@@ -57,12 +56,10 @@ cdef void rank_once(Version *version, uint64_t stamp, Record seen, bint overwrit
     """Rule 1: rank and floor follow from the sender's *stamp* and the context *seen*, so all copies get the same."""
     version.ranked_once = True
     version.rank = max(stamp, seen.seen_top + 1)
-    if injected("rank-on-arrival"): version.rank = max(version.rank, version.time)
     if overwrite:
         version.floor, version.floor_name = version.rank, write_name(version.id)
     else:
         version.floor, version.floor_name = seen.seen_floor.stamp, seen.seen_floor.name
-        if injected("forget-floor"): version.floor = version.floor_name = 0
 
 
 cdef bint has_rival(Record record, const Version *version, bint heirs) noexcept:
@@ -73,7 +70,6 @@ cdef bint has_rival(Record record, const Version *version, bint heirs) noexcept:
     cdef const Version *other
     cdef Rank rank
     cdef Py_ssize_t i
-    if injected("ignore-rivals"): return False
     for i in range(record.dot_count):
         other = &record.dots[i]
         if rank_of(other) < version.rank:
@@ -90,7 +86,6 @@ cdef bint would_be_a_sibling(const Version *version, Record known) noexcept:
 
     That loses nothing. But a program that only overwrites and updates has no resolver, so it is worth a refusal.
     """
-    if injected("overwrite-beside-an-update"): return False
     if not is_overwrite(version):
         return False
     return is_above(top_of(known), named_rank(version)) and is_above(named_rank(version), floor_of(known))
@@ -112,7 +107,6 @@ cdef inline bint is_sure(const Version *version, Record known, Record found, con
 
 
 cdef bint _clears(Bound bound, const Version *version, Record known) noexcept:
-    if injected("any-bound-is-sure"): return True
     return is_above(named_rank(version), bound.top) or is_above(floor_of(known), bound.top)
 
 
@@ -122,7 +116,6 @@ cdef bint is_contested(const Version *version, Record sent, Record reported) noe
     That write may have been acknowledged before this one began. The coordinator's own later writes cannot have been.
     """
     cdef Py_ssize_t i
-    if injected("ack-beaten"): return False
     for i in range(reported.entry_count):
         if reported.entries[i].actor != version.actor:
             if not sent.covers(reported.entries[i].actor, reported.entries[i].counter):
@@ -133,11 +126,9 @@ cdef bint is_contested(const Version *version, Record sent, Record reported) noe
 
 cdef inline bint must_ask(const Version *version, Record known, const Attempt *attempt) noexcept:
     """Rule 7: where overwrites are involved, only the key's home may assume that it knows all rivals."""
-    if injected("stand-in-does-not-ask"): return False
     return not attempt.at_home and (version.floor != 0 or floor_of(known).stamp != 0)
 
 
 cdef inline bint may_lose_by_timestamp(const Version *version, Record known, const Attempt *attempt) noexcept:
     """Rule 8: a beaten retry of an overwrite is acknowledged, unless the winner's timestamp is plainly wrong."""
-    if injected("ack-beaten-retry"): return attempt.is_retry
     return attempt.is_retry and is_overwrite(version) and top_of(known).stamp <= attempt.far_future

@@ -12,7 +12,6 @@ from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint64_t
 
-from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport (
     ARRAY,
     CBOR_FALSE,
@@ -156,7 +155,6 @@ cdef Slice read_slice(RequestTable table, Span span):
             found.digest += hash_bytes(key, record.hash())
             if span.atomic and table.replica.unsynced and key in table.replica.unsynced:
                 found.unsynced = True
-                if injected("range-unflushed"): found.unsynced = False
         if more and span.reverse:
             end = key
         elif more:
@@ -201,7 +199,6 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     try:
         # A node without a seat may be a fallback, whose hints add to a range of ordinary items.
         found = read_slice(table, span) if seats or not span.atomic else Slice.__new__(Slice)
-        if injected("range-without-hints") and not seats: found = Slice.__new__(Slice)
     except StoreError as error:
         return table.fail_store(conn, id, error)
     if found.last is None and digest == found.digest:
@@ -211,7 +208,6 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     else:
         response.memory = conn.hold(found.size) if found.size >= LARGE else None
         rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]
-        if injected("range-without-tombstones"): rows = wrong.live_rows(rows, found.records, table.clock.now())
     response.conn = conn
     response.id = id
     response.seats = seats

@@ -13,7 +13,6 @@ from dynafast.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
 
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport MAX_OFFSET, Clock, ms_to_time
 from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Record, Version, floor_of, rank_of, top_of
 from dynafast._ext.data.retried cimport LEAD_MAX_MS, is_lead
@@ -42,7 +41,6 @@ cdef uint64_t lag_of(Clock clock) noexcept:
     A node that restarts without a majority lags by its downtime. Ranks allow for that, so that its writes do not lose
     to earlier ones. Timestamps do not, because a wrong system clock must expire nothing.
     """
-    if injected("rank-by-saved-time"): return 0
     return 0 if clock.verified else max(ms_to_time(clock.system_ms), clock.now()) - clock.now()
 
 
@@ -52,7 +50,6 @@ cdef inline bint _is_stale(uint64_t stamp, uint64_t now) noexcept:
     No quorum would report that floor. But a node sweeps a record only after its rank is this old for every connected
     peer. So any coordinator can tell from its clock alone, even if it has never seen the key.
     """
-    if injected("stale-stamp-accepted"): return False
     return stamp + _AGE_MAX <= now
 
 
@@ -90,9 +87,7 @@ cdef class Stamps:
             for i in range(known.dot_count):
                 stamp = max(stamp, rank_of(&known.dots[i]) + 1)
             return stamp
-        if injected("retry-takes-new-stamp") and attempt.is_retry: return self.clock.now()
         refusal = _find(self, _tag_of_write(write)) if self.has_refused else NULL
-        if injected("bound-forgotten"): refusal = NULL
         if refusal != NULL:
             if refusal.bound.source >= attempt.bound.source:
                 attempt.bound = refusal.bound

@@ -13,7 +13,6 @@ from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
 
 cimport cython
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw, store_be
 from dynafast._ext.data.atomic cimport is_atomic, is_decided, register_of
@@ -235,9 +234,7 @@ cdef class Triage:
         cdef Py_ssize_t partition = self.table.replica.partition_of(key)
         cdef uint64_t now = self.table.replica.gc.over, due = gc_due(record)
         cdef uint64_t grace = ms_to_time(max(<uint64_t>GRACE_MIN_MS, self.rest_ms // 3))
-        cdef bint has_value = has_atomic_value(key, record)
-        if injected("collect-atomic-value"): has_value = False
-        if has_value:
+        if has_atomic_value(key, record):
             if again := self.leave_to_gc(partition, key, record, filed):
                 return again
             if self.leads_expiry(partition) or (filed >= due + grace and self.takes_over(partition, record)):
@@ -284,7 +281,6 @@ cdef class Triage:
         """Whether this node is the first replica that is up and has a verified clock."""
         cdef Peer peer
         for peer in <tuple>self.table.view.holders[partition]:
-            if injected("expire-at-first-replica"): return peer.me
             if peer.me or (peer.reachable() and peer.id not in self.unverified):
                 return peer.me
         return False
@@ -294,7 +290,6 @@ cdef class Triage:
 
         It may have left an agreement half done, or a full disk may keep repair from making the replicas equal.
         """
-        if injected("expire-without-takeover"): return False
         return not is_decided(record) or any([(<Peer>peer).full for peer in self.table.view.holders[partition]])
 
     cdef uint64_t ripe_at(self, bytes key, Record record) noexcept:

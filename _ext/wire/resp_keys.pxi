@@ -9,7 +9,6 @@ from dynafast.protocol import is_uint
 
 from libc.string cimport memset
 
-from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport time_to_ms
 from dynafast._ext.codec cimport ARRAY, decode_item, put_head, read_bytes, read_expect, read_null, read_uint, store_be
 from dynafast._ext.data.change cimport RUN, Change
@@ -219,7 +218,6 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
         return _on_conflict(conn, id)
     has_only_fallbacks = code == "unavailable" and lacks_own_replica(details)
     if has_only_fallbacks and request.overwrite and conn.handler.may_be_split():
-        if injected("del-needs-a-replica"): return _fail(conn, id, code, message, details, False)
         conn.begin_request()                # `_on_found` settles a request, and so does the caller
         return _on_found(conn, id, NULL, -1, 0, None, IN_DOUBT)
     if code == "store-error" and request.atomic and not request.retries:    # now the node relays it, if it can

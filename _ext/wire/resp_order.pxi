@@ -47,7 +47,6 @@ cdef inline bint _must_wait(RespConnection conn, bytes key, bint reads) noexcept
     if not conn.marked:
         return False
     bucket = _bucket(key)
-    if injected("write-overtakes-get"): reads = True
     return conn.busy[bucket] or (not reads and conn.busy[bucket + READ_MARKS])
 
 

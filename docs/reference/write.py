@@ -126,6 +126,7 @@ def _simulator() -> str:
     bugs = [
         (
             f"`{name}`",
+            "Cython" if bug.is_compiled else "Python",
             f"`{bug.scenario}`",
             ", ".join(sorted({f"`{sign.partition(':')[0]}`" for sign in bug.signs})),
         )
@@ -133,9 +134,10 @@ def _simulator() -> str:
     ]
     return (
         f"# Scenarios and injected bugs\n\n{NOTE}"
-        "Names for the [simulator](../internals/simulation.md)'s `--scenario` and `--break`.\n\n"
+        "Names for the [simulator](../internals/simulation.md)'s `--scenario` and `--break`.\n"
+        "A bug in Cython [needs a checkout](../internals/extending.md#inject-a-bug).\n\n"
         + _table(("described in", "scenarios"), *scenarios)
-        + _table(("injected bug", "caught by", "invariants that it can violate"), *bugs)
+        + _table(("injected bug", "in", "caught by", "invariants that it can violate"), *bugs)
         + "## Code probes\n\n[Rules](../internals/simulation.md#reached-rules) that have a probe of their own.\n\n"
         + _table(("probe", "what has happened"), *((f"`{name}`", text) for name, text in PROBES.items()))
         + "## Excuses\n\nWhat the checkers [tolerate](../internals/simulation.md#excuses), by its name in reports.\n\n"

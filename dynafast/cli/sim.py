@@ -3,6 +3,8 @@
 import contextlib
 import os
 import secrets
+import subprocess
+import sys
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -26,7 +28,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_regions, draw_workloads, named_faults
 from dynafast.sim.parallel import in_parallel
 from dynafast.sim.recorder import Recorder
-from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, play, scenarios
+from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, lacking, play, scenarios
 from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
 from dynafast.web.player import player
@@ -37,6 +39,17 @@ AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
 REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "as_json"}
 EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules", "regions"}
 TELL_S = 60.0  # between two lines that say how far a long run is
+WORDS = "dynafast.sim.words"  # the key of the command's arguments in its context
+CHECKOUT = Path(__file__).parents[2]  # unless the package is installed
+
+
+class _RepeatableCommand(click.Command):
+    """Keeps its arguments, so that another process can run the same command."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """See `click.Command`."""
+        ctx.meta[WORDS] = tuple(args)
+        return super().parse_args(ctx, args)
 
 
 class _ScenarioName(click.Choice[str]):
@@ -51,7 +64,7 @@ class _ScenarioName(click.Choice[str]):
         return [*scenarios(), "all"]
 
 
-@click.command()
+@click.command(cls=_RepeatableCommand)
 @click.option("--seed", type=click.IntRange(0), help="Seed for all random choices. Default: a random one.")
 @click.option("--nodes", type=click.IntRange(1, 50), default=5, show_default=True, help="Number of nodes at the start.")
 @click.option(
@@ -142,6 +155,8 @@ def sim(
     The flags of workloads can be combined. With --injected-bugs or --scenario all, they select what to play.
 
     With --explore, each seed is one schedule, and 10,000 are run unless you pass --count or --minutes.
+
+    Bugs in compiled code need a checkout of the source. The first run with one compiles a copy that has them.
     """
     broken = frozenset(broken_rules)
     workloads = [name for name, is_on in flags.items() if is_on]
@@ -164,6 +179,14 @@ def sim(
         ctx.exit(_check_rules(check_rules))
     if rules is not None and (hunts or scenario is not None):
         raise click.UsageError("--rules counts only what seeds and schedules reach: leave it out for scenarios")
+    chosen = []
+    if hunts or scenario == "all":
+        chosen = [name for name, one in scenarios().items() if not workloads or one.cluster_type.workload in workloads]
+    wanted = sorted(broken)
+    if hunts and not broken:
+        wanted = [name for name, bug in bugs().items() if bug.scenario in chosen]
+    if absent := lacking(wanted):
+        ctx.exit(_repeat_in_copy(ctx.meta[WORDS], absent))
     if schedule is not None:
         _allow_only(ctx, REPLAY_OPTIONS, "--replay")
         ctx.exit(Exit.DONE if replay_schedule(schedule, bugs=broken, as_json=as_json) else FAILED)
@@ -183,10 +206,9 @@ def sim(
         ctx.exit(Exit.DONE if passed else FAILED)
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
-    if hunts or scenario == "all":
-        chosen = [name for name, one in scenarios().items() if not workloads or one.cluster_type.workload in workloads]
-        if hunts:
-            ctx.exit(_hunt(sorted(broken) or [name for name, bug in bugs().items() if bug.scenario in chosen]))
+    if hunts:
+        ctx.exit(_hunt(wanted))
+    if scenario == "all":
         ctx.exit(_play(chosen, broken, html))
     if scenario is not None:
         ctx.exit(_play([scenario], broken, html))
@@ -220,6 +242,18 @@ def _allow_only(ctx: click.Context, names: Collection[str], mode: str) -> None:
     for option in ctx.command.params:
         if option.name not in names and ctx.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
             raise click.UsageError(f"{option.opts[0]} does not apply to {mode}: leave it out")
+
+
+def _repeat_in_copy(words: Sequence[str], absent: Sequence[str]) -> int:
+    """Run this command on the copy that has the bugs of compiled code. Return the exit status."""
+    if not (CHECKOUT / "tests/bugs/__main__.py").is_file():
+        subject = f"the bug {absent[0]} is" if len(absent) == 1 else f"{len(absent)} of these bugs are"
+        raise ConfigError(
+            f"{subject} in compiled code, which is installed without bugs: run make build in a checkout of"
+            " the source, and repeat this command with its .venv/bin/dynafast"
+        )
+    command = [sys.executable, "-P", "-m", "tests.bugs", "-m", "dynafast", "sim", *words]
+    return subprocess.run(command, env={**os.environ, "PYTHONPATH": str(CHECKOUT)}, check=False).returncode  # noqa: S603
 
 
 def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any) -> Result:

@@ -3,13 +3,13 @@
 A checker cannot find the fault in a rule that no run reaches. Three kinds of place count as rules:
 
 - A *probe* is a call of `reached` in the branch in which a rule takes effect. `PROBES` lists them.
-- A fault point in compiled code is reached when its line runs. It has the name of its injected bug.
-- So has a function that an injected bug replaces. It is reached when it is called.
+- A function that an injected bug replaces has the name of that bug. It is reached when it is called.
+- So has the place of a bug in compiled code. Only the copy that has those bugs reports it, and counts it as a rule.
 
 Each pair of `FEATURES` counts as a rule too. It is reached when both occur in one run.
 
-Fault points and functions come with each injected bug. Add a probe where such a place is passed often, but the rule
-seldom applies.
+The last two kinds come with each injected bug. Add a probe where such a place is passed often, but the rule seldom
+applies.
 """
 
 from collections import Counter
@@ -25,18 +25,15 @@ from dynafast.errors import ConfigError
 from dynafast.sim.bugs.patches import Function, Patch, applied
 from dynafast.sim.features import FEATURES, pairs_of
 from dynafast.sim.probes import PROBES
-from dynafast.sim.registry import bugs, injected
-
-# The simulated clients inject these themselves, so they mark no place in the product.
-OF_CLIENTS = frozenset({"client-follows-far", "forget-origin", "overlap-segments", "unmarked-repeat"})
+from dynafast.sim.registry import HAS_COMPILED_BUGS, bugs
 
 
 @cache
 def rules() -> frozenset[str]:
     """Return the names of all rules."""
-    fault_points = {name for name, bug in bugs().items() if not bug.patches} - OF_CLIENTS
+    compiled = {name for name, bug in bugs().items() if bug.is_compiled and HAS_COMPILED_BUGS}
     functions = {name for names in _functions().values() for name in names}
-    return frozenset({*PROBES, *fault_points, *functions, *pairs_of(FEATURES)})
+    return frozenset({*PROBES, *compiled, *functions, *pairs_of(FEATURES)})
 
 
 @cache
@@ -76,7 +73,6 @@ def watching(seen: set[str], *, once: bool = False) -> Iterator[None]:
     with ExitStack() as stack:
         for owner, name in _functions():
             stack.enter_context(applied(Patch(owner, name, partial(_observed, seen, owner, name, once=once))))
-        stack.enter_context(injected(()))  # fault points report only to a simulator
         watch(seen)
         stack.callback(watch, None)
         yield

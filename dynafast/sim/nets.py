@@ -3,18 +3,15 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from dynafast._ext.bugs import inject
+from dynafast._ext.request import get
 from dynafast.core.repair.anti_entropy import AntiEntropy
-from dynafast.sim.bugs import wrong
-from dynafast.sim.bugs.patches import ACTIVE, applied, instead, nothing
+from dynafast.sim.bugs.patches import applied, instead, nothing
+
+WITHOUT_READ_REPAIR = instead(get, "READ_REPAIR", False)
 
 
 @contextmanager
 def without_repair() -> Iterator[None]:
     """Let no node compare its replicas or repair them after a read, during a ``with`` block."""
-    inject(frozenset({*ACTIVE, "skip-repair"}), wrong)
-    try:
-        with applied(instead(AntiEntropy, "_compare", nothing)):
-            yield
-    finally:
-        inject(frozenset(ACTIVE), wrong)
+    with applied(WITHOUT_READ_REPAIR), applied(instead(AntiEntropy, "_compare", nothing)):
+        yield

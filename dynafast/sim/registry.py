@@ -3,6 +3,9 @@
 A *scenario* is a public function in a module whose name contains ``scenarios``. Its one argument is annotated with
 the class that plays it, such as `ScenarioCluster`. The *bugs* are in the ``BUGS`` tables of the modules whose name
 contains ``bugs``. Both are loaded on first use, and those of the gateway only with the extra ``dynamodb``.
+
+The shipped modules have no bugs. Those of compiled code exist only in the copy of the package that ``tests/bugs``
+builds, which has the module `SWITCHES` in addition.
 """
 
 import pkgutil
@@ -15,15 +18,18 @@ from inspect import isfunction
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from dynafast._ext.bugs import inject
 from dynafast._ext.invariants import enforce
-from dynafast.errors import InvariantViolation
-from dynafast.sim.bugs import wrong
+from dynafast.errors import ConfigError, InvariantViolation
 from dynafast.sim.bugs.patches import ACTIVE, Bug, applied
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.recorder import Recorder
 
 HAS_GATEWAY = all(map(find_spec, ("botocore", "lark", "orjson")))
+SWITCHES = "dynafast._ext.switches"
+HAS_COMPILED_BUGS = find_spec(SWITCHES) is not None
+
+if HAS_COMPILED_BUGS:
+    import_module(SWITCHES).follow(ACTIVE)
 
 
 class Scenario(NamedTuple):
@@ -67,17 +73,30 @@ def bugs() -> dict[str, Bug]:
     return _by_name(pair for module in _modules("bugs") for pair in getattr(module, "BUGS", {}).items())
 
 
+def lacking(names: Iterable[str]) -> list[str]:
+    """Return those of some bugs that this process cannot inject, because they are in compiled code."""
+    return sorted(name for name in names if bugs()[name].is_compiled and not HAS_COMPILED_BUGS)
+
+
 @contextmanager
 def injected(names: Iterable[str]) -> Iterator[None]:
-    """Inject bugs for a ``with`` block. Create the nodes inside it, since they bind some methods when they start."""
+    """Inject bugs for a ``with`` block. Create the nodes inside it, since they bind some methods when they start.
+
+    Raises:
+        ConfigError: this process lacks one of the bugs.
+    """
+    added = sorted(set(names) - ACTIVE)
+    if absent := lacking(added):
+        raise ConfigError(
+            f"{absent[0]} is a bug in compiled code: in a checkout, run this with python -m tests.bugs in the place of"
+            " python, and give a test the mark compiled_bugs"
+        )
     with ExitStack() as stack:
-        stack.callback(inject, frozenset(ACTIVE), wrong)
-        for name in sorted(set(names) - ACTIVE):
+        for name in added:
             ACTIVE.add(name)
             stack.callback(ACTIVE.discard, name)
             for one in bugs()[name].patches:
                 stack.enter_context(applied(one))
-        inject(frozenset(ACTIVE), wrong)
         stack.callback(enforce, enforce(all(bugs()[name].stops_node for name in ACTIVE)))
         yield
 

@@ -88,7 +88,9 @@ def bug(rule: str | None) -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize(("rule", "kept"), [(None, True), ("blind-hint-ack", False)])
+@pytest.mark.parametrize(
+    ("rule", "kept"), [(None, True), pytest.param("blind-hint-ack", False, marks=pytest.mark.compiled_bugs)]
+)
 def test_broken_rule_an_answer_for_an_older_state_ends_the_hint(bug: None, *, kept: bool) -> None:
     cluster, key, keeper, target = one_hint()
     cluster.hold(target, keeper)

@@ -4,9 +4,10 @@ import gc
 
 import pytest
 from dynafast._ext.request.ballot import ChangeRequest
-from dynafast._ext.request.get import Get
 from dynafast._ext.request.put import Put
 from dynafast._ext.request.register import LoneRequest
+
+from dynafast._ext.request.get import Get
 
 
 @pytest.mark.parametrize(("one", "other"), [(Get, Put), (ChangeRequest, LoneRequest)])

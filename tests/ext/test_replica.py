@@ -489,6 +489,7 @@ def test_the_journal_is_not_trimmed_beyond_its_end() -> None:
         kept.journal.trim(kept.trees.begin_checkpoint() + 1)
 
 
+@pytest.mark.compiled_bugs
 def test_broken_rules_leave_out_their_safeguard() -> None:
     """half-built-tree answers with a tree that is not built; blind-hint-ack ends a hint whatever was merged."""
     store = MemoryStore()

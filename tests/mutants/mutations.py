@@ -19,7 +19,7 @@ SWAPPED = {"min": "max", "max": "min"}
 # These take the function to call after a sync. The compiled ``await_sync`` takes an operation instead.
 SYNC_WAITS = {"after_sync", "when_synced"}
 # Statements with these calls, and these functions, only observe or serve the simulator.
-OBSERVING_CALLS = {"injected", "reached", "trace"}
+OBSERVING_CALLS = {"reached", "trace"}
 OBSERVING_FUNCTIONS = {"metrics", "__repr__", "__str__"}
 # No statement may stand before these.
 CONTINUATIONS = {"elif", "else", "except", "finally", "case"}

@@ -38,7 +38,7 @@ CYTHON = """
 cdef class Vote:
     cdef int accepted(self, Table *table) except? -1:
         cdef int first = min(self.a, <int>table.b)
-        if injected("vote-early"): return self.covered()
+        reached("vote-early")
         (<Peer?>self.peer).check(&first)
         return table.commits.await_sync(self)
 

@@ -1,6 +1,7 @@
 """No setting, variable or message can switch on an injected bug in ``dynafast serve``.
 
-Only `inject` and `enforce` change the compiled switches. Only the simulator imports them, and a node never loads it.
+The shipped modules have no bugs, and only `enforce` turns their checks off. Only the simulator imports that, and a node
+never loads the simulator.
 """
 
 import re
@@ -9,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from dynafast._ext import bugs, invariants
+from dynafast._ext import invariants
 from dynafast.cli.main import main
 from dynafast.sim.registry import bugs as known_bugs
 from dynafast.testing import Cluster
 
 ROOT = Path(__file__).resolve().parents[2]
-SWITCH_IMPORT = re.compile(r"_ext\.(bugs|invariants) import|_ext import .*\b(bugs|invariants)\b|import .*_ext\.bugs")
-SWITCH_ASSIGNMENT = re.compile(r"\b(is_simulated|_enforced)\b[\w ,]*=[^=]")
+SWITCH_IMPORT = re.compile(r"_ext\.invariants import|_ext import .*\binvariants\b")
+SWITCH_ASSIGNMENT = re.compile(r"\b(READ_REPAIR|_enforced)\b[\w ,]*=[^=]")
 
 # Runs the command line, and notes each module that it loads.
 WATCHED = """
@@ -39,8 +40,8 @@ def test_only_the_simulator_can_reach_the_switches():
     importers = files_with(SWITCH_IMPORT)
     assert "dynafast/sim/registry.py" in importers
     assert [path for path in importers if not path.startswith("dynafast/sim/")] == []
-    assert files_with(SWITCH_ASSIGNMENT) == {"_ext/bugs.pyx", "_ext/invariants.pyx"}
-    assert not any(hasattr(module, name) for module in (bugs, invariants) for name in ("active", "_enforced"))
+    assert files_with(SWITCH_ASSIGNMENT) == {"_ext/request/get.pyx", "_ext/invariants.pyx"}
+    assert not hasattr(invariants, "_enforced")
 
 
 @pytest.mark.parametrize("flag", ["--injected-bugs", "--bug"])
@@ -60,5 +61,5 @@ def test_a_node_never_loads_the_simulator(tmp_path, monkeypatch):
         client.atomic.increment(b"accept-known")
         client.status()
     loaded = (tmp_path / "modules").read_text().split()
-    assert {"dynafast.net.server", "dynafast._ext.bugs"} <= set(loaded)
+    assert {"dynafast.net.server", "dynafast._ext.invariants"} <= set(loaded)
     assert [name for name in loaded if name.startswith("dynafast.sim")] == []

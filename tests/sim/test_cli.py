@@ -85,6 +85,7 @@ def test_the_command_names_the_scenario_that_catches_a_bug(flags: list[str]) -> 
     assert result.output == "ignore-lost-logs caught scenario=logs-trimmed invariant=feed-complete\n"
 
 
+@pytest.mark.compiled_bugs
 def test_a_scenario_that_fails_without_the_bug_is_no_catch(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynafast.cli.sim.play", lambda _name: (ViolationError("story", "it always fails"), ""))
     result = call("--injected-bugs", "--break", "ack-before-w")

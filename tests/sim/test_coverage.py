@@ -27,10 +27,11 @@ def test_every_probe_is_listed_and_every_listed_probe_exists():
     assert PROBES.keys().isdisjoint(bugs())
 
 
+@pytest.mark.compiled_bugs
 def test_a_run_reports_each_kind_of_rule_that_it_reaches_and_no_other():
     hot = simulate(next(seeds_that_draw(lambda options: options.hot_users)), ops=300).reached
     quiet = simulate(1, ops=30, faults=frozenset()).reached
-    assert {"key-is-busy", "ack-before-w", "give-to-unaware"} <= hot  # a probe, a fault point and a function
+    assert {"key-is-busy", "ack-before-w", "give-to-unaware"} <= hot  # a probe, a compiled bug and a function
     assert "ack-before-w" in quiet
     assert quiet.isdisjoint({"key-is-busy", "discard-early"})
 
@@ -42,7 +43,7 @@ def test_the_check_names_what_no_run_has_reached(tmp_path):
     missed = CliRunner().invoke(sim, ["--check-rules", str(file)])
     assert missed.exit_code == 1
     assert "the rule discard-early\n" in missed.output
-    assert "ack-before-w" not in missed.output
+    assert "the rule skip-repair\n" not in missed.output
     file.write_text("".join(f"{name} 1\n" for name in coverage.rules()))
     assert CliRunner().invoke(sim, ["--check-rules", str(file)]).exit_code == 0
 
@@ -56,7 +57,7 @@ def test_scenarios_do_not_count(tmp_path):
 @pytest.mark.parametrize(
     ("users", "bug", "invariant"),
     [
-        ("hot_users", "nameless-change", "linearizable"),
+        pytest.param("hot_users", "nameless-change", "linearizable", marks=pytest.mark.compiled_bugs),
         ("visitors", "session-last-write-wins", "logout-holds"),
         ("visitors", "logout-misses-new-id", "logout-holds"),
         ("counter_users", "reset-by-an-increment", "counted-once"),

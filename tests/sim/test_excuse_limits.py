@@ -50,6 +50,7 @@ MUST_NOT_HIDE = [
 
 
 @pytest.mark.parametrize(("excuse", "function", "widened", "bug", "scenario"), MUST_NOT_HIDE)
+@pytest.mark.compiled_bugs
 def test_only_its_limits_keep_an_excuse_from_hiding_a_bug(monkeypatch, excuse, function, widened, bug, scenario):
     caught, _ = play(scenario, bugs=[bug])
     assert caught is not None

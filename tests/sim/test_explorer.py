@@ -64,6 +64,7 @@ def test_shrinking_keeps_only_what_the_failure_needs():
     assert str(shrink(schedule, fails)) == "key,item B:get,r=1 0>2"
 
 
+@pytest.mark.compiled_bugs
 def test_an_injected_bug_is_found_and_shrunk_and_its_command_replays_it():
     found = CliRunner().invoke(
         sim, ["--explore", "--seed", "1", "--count", "5", "--faults", "none", "--break", "lww-merge", "--json"]
@@ -80,6 +81,7 @@ def test_an_injected_bug_is_found_and_shrunk_and_its_command_replays_it():
 
 
 @pytest.mark.parametrize("bug", ["sweep-forgets-rank", "stale-stamp-accepted"])
+@pytest.mark.compiled_bugs
 def test_a_forgotten_rank_is_found(bug):
     tallies = (explore(range(first, first + 25), ["ahead"], [bug]) for first in range(0, 500, 25))
     found = next(tally for tally in tallies if tally.findings["lost"])
@@ -94,12 +96,14 @@ def test_a_forgotten_rank_is_found(bug):
         ("stamp-without-lead", ["distant", "hedge"], "lost"),
     ],
 )
+@pytest.mark.compiled_bugs
 def test_a_fault_of_a_late_message_is_found(bug, faults, finding):
     tallies = (explore(range(first, first + 25), faults, [bug]) for first in range(0, 2000, 25))
     found = next(tally for tally in tallies if tally.findings[finding])
     assert not has_failure(replay(found.examples[finding].schedule))
 
 
+@pytest.mark.compiled_bugs
 def test_a_no_that_a_stalled_copy_overturns_is_found():
     tallies = (explore(seeds, ["stall"], ["forget-refusal-after-own-copy"]) for seeds in batches(1, 20_000, None))
     assert any(tally.findings["not-linearizable"] for tally in tallies)

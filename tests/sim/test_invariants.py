@@ -19,6 +19,7 @@ from dynafast.sim.registry import bugs, injected, scenarios
         ("page-overwrites", "a record that it has not seen"),
     ],
 )
+@pytest.mark.compiled_bugs
 def test_the_node_stops_before_it_does_harm(bug, message):
     function, stage = scenarios()[bugs()[bug].scenario]
     with injected([bug]):
@@ -27,6 +28,7 @@ def test_the_node_stops_before_it_does_harm(bug, message):
             stage.play(function, None)
 
 
+@pytest.mark.compiled_bugs
 def test_the_checks_are_off_only_while_a_bug_is_injected():
     with injected([]):
         assert enforce(True)

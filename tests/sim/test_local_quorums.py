@@ -26,6 +26,7 @@ def call(*words):
         ("logout-at-the-start-of-a-cut", "sweep-while-split", ""),
     ],
 )
+@pytest.mark.compiled_bugs
 def test_the_rules_that_regions_share_with_partitions_are_checked_there_too(scenario, bug, expectation):
     violation, _ = play(scenario, bugs=[bug])
     assert violation is not None

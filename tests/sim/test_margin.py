@@ -159,6 +159,7 @@ def stay_in_the_epoch(_enter, cluster, epoch, view):
         (scenario("fence-older-than-the-tombstone"), "reap-above-fence", "collected-safely: .* as late"),
     ],
 )
+@pytest.mark.compiled_bugs
 def test_an_injected_bug_is_noticed_at_its_step(run, bug, failure):
     run()
     with injected([bug]), pytest.raises(ViolationError, match=failure):

@@ -1,5 +1,7 @@
 """A film shows a run, and does not change it."""
 
+import pytest
+
 from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import play
 from dynafast.sim.run import simulate
@@ -15,6 +17,7 @@ def test_a_filmed_run_is_the_same_run() -> None:
     assert all(shown[rows] for rows in ("states", "walls", "rings", "events", "copies"))
 
 
+@pytest.mark.compiled_bugs
 def test_a_failed_run_is_about_the_key_whose_promise_is_broken() -> None:
     recorder = Recorder()
     violation, _ = play("frame-delayed-past-a-reaping", recorder=recorder, bugs=["late-frame"])

@@ -4,9 +4,10 @@ import pickle
 
 import pytest
 
-from dynafast.sim.bugs.patches import Bug
+from dynafast._ext.clock import Clock, from_ms
+from dynafast.sim.bugs.patches import ACTIVE, Bug
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.registry import bugs, catch, play, scenarios
+from dynafast.sim.registry import bugs, catch, injected, play, scenarios
 from dynafast.sim.run import simulate
 
 NAMES = [name for name, scenario in scenarios().items() if scenario.cluster_type.workload != "dynamodb"]
@@ -18,7 +19,14 @@ def test_scenario_passes(name):
     assert violation is None, f"dynafast sim --scenario {name}: {violation}"
 
 
-@pytest.mark.parametrize("name", [name for name, bug in bugs().items() if bug.scenario in NAMES])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=[pytest.mark.compiled_bugs] if bug.is_compiled else [])
+        for name, bug in bugs().items()
+        if bug.scenario in NAMES
+    ],
+)
 def test_injected_bug_is_caught_by_its_scenario(name):
     assert catch(name) is not None, f"dynafast sim --scenario {bugs()[name].scenario} --break {name}"
 
@@ -29,16 +37,40 @@ def test_every_bug_names_a_scenario_and_none_is_lost():
 
 
 @pytest.mark.parametrize("name", ["ack-before-w", "counter-from-context", "lww-merge", "new-version-only"])
+@pytest.mark.compiled_bugs
 def test_random_runs_catch_a_bug_without_its_scenario(name):
     runs = (simulate(seed, ops=400, bugs=[name]) for seed in range(1, 30))
     caught = next(run for run in runs if run.violation is not None and bugs()[name].explains(run.violation))
     assert simulate(caught.seed, ops=400).violation is None
 
 
+@pytest.mark.compiled_bugs
 def test_a_failed_run_is_handed_to_another_process_with_its_history():
     violation = catch("lww-merge")
     there = pickle.loads(pickle.dumps(violation))
     assert there.history.lines == violation.history.lines != []
+
+
+@pytest.mark.compiled_bugs
+def test_bugs_are_removed_even_if_the_run_raises():
+    patched = [(one.owner, one.name) for bug in bugs().values() for one in bug.patches]
+    before = [getattr(*place) for place in patched]
+    clock = Clock(saved=0, steady_ms=1, store=lambda *_: None)
+    far = from_ms(10**9)
+
+    def run():
+        with injected(bugs()):
+            with injected(["epoch-as-time"]):
+                pass
+            assert clock.floor(far) == far
+            assert all(getattr(*place) is not original for place, original in zip(patched, before, strict=True))
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        run()
+    assert [getattr(*place) for place in patched] == before
+    assert clock.floor(far) == 0
+    assert not ACTIVE
 
 
 def test_only_what_can_come_of_the_missing_safeguard_counts():

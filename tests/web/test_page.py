@@ -209,7 +209,15 @@ def test_nodes_are_grouped_by_region_and_the_banner_names_a_cut_one(tab, reach, 
 
 def test_a_film_of_a_failed_run_plays_in_one_file(browser: Browser, tmp_path: Path) -> None:
     path = tmp_path / "run.html"
-    command = ["sim", "--scenario", "frame-delayed-past-a-reaping", "--break", "late-frame", "--html", str(path)]
+    command = [
+        "sim",
+        "--scenario",
+        "hint-delivered-long-after-a-deletion",
+        "--break",
+        "reap-targets-only",
+        "--html",
+        str(path),
+    ]
     assert subprocess.run([sys.executable, "-m", "dynafast", *command], check=False).returncode == 1
     with closing(browser.new_context(viewport={"width": 360, "height": 800})) as context:
         tab = context.new_page()

@@ -1,4 +1,4 @@
-"""Bugs in the rules that give a busy atomic key one leader. They are fault points in compiled code."""
+"""Bugs in the rules that give a busy atomic key one leader. They are in compiled code."""
 
 from dynafast.sim.bugs.patches import Bug, expecting
 

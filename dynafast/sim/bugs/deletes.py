@@ -1,4 +1,4 @@
-"""The injected bugs of deletes that find nothing. Those without a patch are fault points in compiled code."""
+"""The injected bugs of deletes that find nothing. Those without a patch are in compiled code."""
 
 from dynafast.client.calls import keys
 from dynafast.core.health import doubt

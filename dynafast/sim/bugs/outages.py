@@ -1,4 +1,4 @@
-"""Injected bugs in ranges with fallbacks, and in the client's option ``degrade``. All are fault points in Cython."""
+"""Injected bugs in ranges with fallbacks, and in the client's option ``degrade``. All are in compiled code."""
 
 from dynafast.sim.bugs.patches import Bug
 

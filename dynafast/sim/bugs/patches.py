@@ -29,11 +29,15 @@ class Bug:
         scenario: passes without the bug, and fails with it.
         signs: the violations that can follow: names of invariants, some as ``invariant: part of the detail``. No other
             one counts, since a bug also changes the course of a run, which may then meet another bug.
-        patches: what it replaces.
+        patches: what it replaces in Python.
+        compiled: whether ``tests/bugs`` patches it into compiled code. By default that is so if it has no *patches*.
     """
 
-    def __init__(self, scenario: str, signs: tuple[str, ...], *patches: Patch) -> None:
-        self.scenario, self.signs, self.patches = scenario, signs, patches
+    def __init__(self, scenario: str, signs: tuple[str, ...], *patches: Patch, compiled: bool | None = None) -> None:
+        self.scenario = scenario
+        self.signs = signs
+        self.patches = patches
+        self.is_compiled = not patches if compiled is None else compiled
 
     @property
     def stops_node(self) -> bool:

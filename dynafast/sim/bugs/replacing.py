@@ -1,4 +1,4 @@
-"""The injected bugs of writes that replace a value with a TTL unread. They are fault points in compiled code."""
+"""The injected bugs of writes that replace a value with a TTL unread. They are in compiled code."""
 
 from dynafast.sim.bugs.patches import Bug
 

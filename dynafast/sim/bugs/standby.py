@@ -123,7 +123,7 @@ BUGS = {
     "mirror-either-way": bug("wrong-way", instead(Mirror, "_check_direction", skipped())),
     "mirror-half-a-copy": bug("source-is-half-a-copy", around(mirror, "_checked_source", _any_source)),
     "mirror-into-itself": bug("cycles", around(mirror, "_role_and_id", _any_target)),
-    # The next bugs concern APPLY_PAGE. Most are fault points in ``_ext/request/apply_page.pyx``.
+    # The next bugs concern APPLY_PAGE. Most are in ``_ext/request/apply_page.pyx``.
     "page-keeps-old-versions": page("failback"),
     "page-unordered": page("request-arrives-again"),
     "page-applied-twice": page("restore-arrives-again"),

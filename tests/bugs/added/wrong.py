@@ -1,4 +1,4 @@
-"""The wrong behaviour of those injected bugs in compiled code that do not fit on the line of their fault point."""
+"""The wrong behaviour of bugs that take more than a few lines. A patch calls these functions as ``wrong.NAME``."""
 
 from contextlib import suppress
 from operator import itemgetter

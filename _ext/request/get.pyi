@@ -1,0 +1,3 @@
+__all__ = ["READ_REPAIR"]
+
+READ_REPAIR: bool

@@ -1,0 +1,4 @@
+"""See ``switches.pyx``."""
+
+cdef object wrong
+cdef bint injected(str name) noexcept
