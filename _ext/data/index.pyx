@@ -12,8 +12,8 @@ their pages have no time, and are read in turn. A key is a candidate only once, 
     "index/c" journal entry (8)                                     the same, with a `label` in the place of each time
     "index/k" hash of an object key (8)                             the key of the page on which it is a candidate
 
-The position is that of the page's first key, so that `DueItems` can merge the pages of one time. Stored pages of earlier
-releases lack it, so no more of a page's key is read than its time.
+The position is that of the page's first key, so that `DueItems` can merge the pages of one time. Stored pages of
+earlier releases lack it, so no more of a page's key is read than its time.
 """
 
 from dynafast.errors import CorruptRecordError

@@ -253,7 +253,11 @@ def _repeat_in_copy(words: Sequence[str], absent: Sequence[str]) -> int:
             " the source, and repeat this command with its .venv/bin/dynafast"
         )
     command = [sys.executable, "-P", "-m", "tests.bugs", "-m", "dynafast", "sim", *words]
-    return subprocess.run(command, env={**os.environ, "PYTHONPATH": str(CHECKOUT)}, check=False).returncode  # noqa: S603
+    process = subprocess.Popen(command, env={**os.environ, "PYTHONPATH": str(CHECKOUT)})  # noqa: S603
+    # Ctrl-C reaches that process too, which then deletes the copy.
+    with contextlib.suppress(KeyboardInterrupt):
+        process.wait()
+    return process.wait()
 
 
 def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any) -> Result:

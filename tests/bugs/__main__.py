@@ -5,6 +5,7 @@ other modules from the checkout, which must be built. No bug is on until `dynafa
 """
 
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -26,8 +27,11 @@ def main(arguments: tuple[str, ...]) -> None:
     sources = patched_sources(ROOT, read_patches())
     for file in (HERE / "added").glob("*.p*"):
         sources[f"_ext/{file.name}"] = file.read_text("utf-8")
-    cache = Path(os.environ.get("DYNAFAST_BUILD_CACHE") or ROOT / "build/modules")
-    with changed_tree(ROOT, sources, cache, parent=ROOT / "build", progress=sys.stderr) as tree:
+    build = ROOT / "build"
+    build.mkdir(exist_ok=True)
+    with changed_tree(ROOT, sources, build / "modules", parent=build, progress=sys.stderr) as tree:
+        # Ctrl-C reaches the child too, which needs the copy until it has ended.
+        signal.signal(signal.SIGINT, lambda *_: None)
         status = subprocess.run([sys.executable, *arguments], env=_environment(tree), check=False).returncode
     # As in a shell, the status after a signal is 128 plus its number.
     sys.exit(status if status >= 0 else 128 - status)

@@ -77,7 +77,8 @@ def changed_tree(
 ) -> Iterator[Path]:
     """Yield a temporary copy of a tree in which some files have other *sources*. Raises BrokenTreeError.
 
-    The copy is in the directory *parent*, or else beside the original. The build reports to the file *progress*.
+    The copy is in the directory *parent*, or else beside the original. The build keeps its modules in *cache*, unless
+    ``DYNAFAST_BUILD_CACHE`` names another directory, and reports to the file *progress*.
     """
     with tempfile.TemporaryDirectory(prefix="tree-", dir=parent or original.parent) as directory:
         tree = Path(directory).resolve()
@@ -92,7 +93,8 @@ def changed_tree(
 
 
 def _compile(tree: Path, paths: Iterable[str], cache: Path, progress: IO[str] | None) -> None:
-    environment = {"DYNAFAST_BUILD_CACHE": str(cache.resolve()), **_environment(tree)}
+    cache = Path(os.environ.get("DYNAFAST_BUILD_CACHE") or cache)
+    environment = {**_environment(tree), "DYNAFAST_BUILD_CACHE": str(cache.resolve())}
     command = [sys.executable, "-P", HERE / "build.py", *paths]
     output = progress or subprocess.DEVNULL
     built = subprocess.run(
