@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.load import LoadError
+from dynafast.children import python_command
 
 FIRST_NETWORK = 77  # lab number k has the addresses 10.213.(77 + k).0/24
 START_S = 60.0
@@ -41,6 +42,12 @@ class Machine:
             for command in self.commands:
                 whole = ["ip", "netns", "exec", self.name, *command]
                 self._processes.append(subprocess.Popen(whole, stdout=log, stderr=log, cwd=self.folder))
+
+    def create_cluster(self, options: list[str]) -> None:
+        """Run ``dynafast init`` in the machine's directory."""
+        subprocess.run(
+            [*python_command("dynafast"), "init", *options], capture_output=True, check=True, cwd=self.folder
+        )
 
     def output(self) -> bytes:
         """Return what the servers have printed since their last start."""

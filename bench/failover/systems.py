@@ -100,6 +100,8 @@ class Dynafast(System):
             where = ["--data", "data", "--name", machine.name, "--listen", f"{machine.address}:7411"]
             if self.redis_flag:
                 where += [self.redis_flag, f"{machine.address}:6379"]
+            if machine is first:
+                machine.create_cluster([*where, "--trusted-network"])
             machine.commands = [[*COMMAND, *where, *join, "--trusted-network"]]
             self.start(machine)
 

@@ -63,11 +63,13 @@ class Dynafast(Store):
 
     def start(self, zones: Sequence[str]) -> None:
         for number, (machine, address) in enumerate(zip(self.machines, self._addresses, strict=True)):
-            command = [*COMMAND, "--data", "data", "--name", machine.name, "--listen", address, "--trusted-network"]
-            command += ["--join", self._addresses[0]] if number else ["--partitions", "64"]  # few, for a quick start
+            options = ["--data", "data", "--name", machine.name, "--listen", address, "--trusted-network"]
+            options += ["--join", self._addresses[0]] if number else ["--partitions", "64"]  # few, for a quick start
             if zones:
-                command += ["--zone", zones[number]]
-            machine.commands = [command]
+                options += ["--zone", zones[number]]
+            if number == 0:
+                machine.create_cluster(options)
+            machine.commands = [[*COMMAND, *options]]
             machine.start()
             log = machine.folder / "log"
             wait_for(lambda log=log: "ready " in log.read_text(), self.name)

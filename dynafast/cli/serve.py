@@ -35,8 +35,9 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -> None:
     """Run a node, or several with --workers, until SIGTERM.
 
-    With a new directory, the node creates a cluster, or joins one with --join. The directory remembers the cluster, so
-    a restart needs no --join, unless all nodes have new addresses: then --join says where to find one of them.
+    With a new directory, the node joins a cluster with --join. Without that, it creates one if it listens on loopback.
+    Elsewhere, run dynafast init first. The directory remembers the cluster, so a restart needs no --join, unless all
+    nodes have new addresses: then --join says where to find one of them.
 
     Each setting comes from the first of these that has it: the flag, an environment variable (DYNAFAST_ZONE for
     --zone), the file of --config, the default.
@@ -74,8 +75,8 @@ def _serve(settings: Settings) -> None:
 def init(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -> None:
     """Create a cluster in an empty data directory, and exit.
 
-    Run it once, on one node, with that node's settings for serve. Every node can then be started with --join, so that
-    none creates a second cluster if it finds its data directory empty. It refuses if a node of --join responds.
+    Run it once, on one node, with that node's settings for serve. A cluster that other machines can reach is
+    created only in this way, so a node whose disk is not mounted cannot. It refuses if a node of --join responds.
     """
     settings = load(flags, environ=os.environ, file=config)
     from dynafast.net.creation import initialise  # here: --help and a bad setting need not wait for RocksDB

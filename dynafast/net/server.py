@@ -48,7 +48,7 @@ from dynafast.net.redis_hosts import redis_host
 from dynafast.net.scripts import Scripts
 from dynafast.net.signals import handled, ignore_early
 from dynafast.net.sockets import Make, Sockets
-from dynafast.net.start import Start, begin
+from dynafast.net.start import Start, begin, dispute
 from dynafast.net.supervisor_messages import Supervision
 from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
@@ -90,7 +90,8 @@ def run(settings: Settings, supervision: Supervision | None = None) -> bool:
 
     Raises:
         ConfigError: a setting is bad, or an address cannot be used.
-        RefusedError: the cluster does not admit the node, or the node was removed, or its folder is an old copy.
+        RefusedError: the cluster does not admit the node, the node was removed, its directory is an old copy, or its
+            address belongs to another cluster.
         NotReachedError: no member of the cluster to enter has answered.
         StoreError: the store could not be opened, or has failed.
     """
@@ -124,6 +125,8 @@ def run(settings: Settings, supervision: Supervision | None = None) -> bool:
         raise store.fatal or opening_error(settings.node.data, error) from error
     finally:
         store.close(clean=clean)
+    if ended == "disputed":
+        raise dispute(server.address)
     if ended in _ENDS:
         code, why = _ENDS[ended]
         why = why.format(at=f" at {server.rival}" if server.rival else "")
@@ -172,6 +175,7 @@ class _Server:
         self._store = store
         self._listener = listener
         self._redis = redis  # name of the setting -> what listens for Redis clients
+        self.address = settings.node.advertised(listener.getsockname()[1])
         self._health = health
         self._keys = keys
         self._names = Names()
@@ -195,7 +199,7 @@ class _Server:
     async def run(self) -> str | None:
         """Start, serve and stop. Return why the node is no member of its cluster any more; None if it still is one."""
         port = self._listener.getsockname()[1]
-        address = self._settings.node.advertised(port)
+        address = self.address
         remembered = identity.load(self._store)
         name = self._settings.node.name or self._settings.node.replace or default_name(socket.gethostname(), port)
         self._check_reach()

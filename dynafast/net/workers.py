@@ -6,7 +6,7 @@ Beyond what `dynafast.net.supervisor` does for any workers, it has these duties:
 1. Create at most one cluster. While no worker is a member of a cluster, only the first worker starts. It creates the
    cluster, or enters one through the addresses that the user gave. The others then enter through those that are ready.
 2. If the node of a worker has left its cluster, or the cluster refuses it, that worker ends permanently, and the others
-   continue.
+   continue. But if another cluster has a member at its address, all of them end.
 3. If a worker cannot open its store, the others continue too, and one of them reports that to the cluster.
 4. With ``--replace HOST`` and an empty directory, the first worker has all old nodes of that host removed.
 """
@@ -307,6 +307,9 @@ class NodeSupervisor(Supervisor[_Node]):
 
     def _is_over(self, worker: _Node, status: int) -> bool:
         if worker.left:
+            return True
+        if worker.why.get("code") == "wrong-cluster":
+            self._fail(RefusedError(f"worker {worker.name}: {worker.reason}", code="wrong-cluster"))
             return True
         if worker.why.get("refused"):
             self._refuse(worker, worker.reason, code=worker.why.get("code"))

@@ -379,8 +379,15 @@ class Cluster:
         self.wait_until_up()
 
     def _start_servers(self) -> None:
-        self._new_node(self._creation).start()
+        first = self._new_node(self._creation)
+        if self._needs_init():
+            first._init()
+        first.start()
         self._start_together([self._new_node(()) for _ in range(self._size - 1)])
+
+    def _needs_init(self) -> bool:
+        """Whether the first node may be off loopback. Otherwise it creates the cluster itself, which is faster."""
+        return any(str(option).startswith(("--listen", "--advertise")) for option in self._common)
 
     def _start_together(self, nodes: list[Node]) -> None:
         """Start nodes at the same time, and return when they are ready."""

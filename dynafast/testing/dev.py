@@ -199,6 +199,10 @@ class DevCluster(Cluster):
         self._grow()
         self._launch_web_servers()
 
+    def _needs_init(self) -> bool:
+        """Without it, a single node would stop if the nodes of another project still looked for theirs at its port."""
+        return self._size == 1 or super()._needs_init()
+
     def _resume(self) -> None:
         """Start the members of the last run. They must start together, since a node that restarts waits for peers."""
         for port in self._shape.ports:

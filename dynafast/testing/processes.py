@@ -98,8 +98,12 @@ class Server:
         if self.running:
             raise ClusterError(f"{self.name} is already running")
         self._reap()
+        self._spawn(self._command())
+
+    def _spawn(self, program: Sequence[str]) -> None:
+        """Start *program* with the server's options."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        command = [*self._command(), *without_overridden([*self._own_options(), *self.options])]
+        command = [*program, *without_overridden([*self._own_options(), *self.options])]
         with self._log_path.open("ab") as log, signals_delayed():
             self._process = subprocess.Popen(  # noqa: S603 - the command of dynafast
                 command,
@@ -226,6 +230,14 @@ class Node(Server):
         if self.running:
             raise ClusterError(f"{self.name} is running")
         shutil.rmtree(self.folder / "data", ignore_errors=True)
+
+    def _init(self) -> None:
+        """Run ``dynafast init`` with the node's options, unless it has data. Raises `ClusterError`."""
+        if (self.folder / "data").exists():
+            return
+        self._spawn([*python_command("dynafast"), "init"])
+        if status := self.wait(self._cluster.start_timeout_s):
+            raise self._error(f"could not create the cluster, and exited with status {status}")
 
     def _command(self) -> list[str]:
         return list(self.command)

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from dynafast.cli.main import Exit
 from dynafast.security.authority import Authority
 from dynafast.testing import Cluster
@@ -36,6 +38,26 @@ def test_init_is_no_way_around_access_control(run: Command, tmp_path: Path) -> N
     assert "--trusted-network" in run("init", "--data", data, "--listen", "192.0.2.1:7411").err
     assert run("init", "--data", data, "--certs", str(Authority.create(tmp_path / "keys").node("n1"))).status == 0
     assert "was protected" in serve_error(tmp_path, "--listen", "127.0.0.1:0")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [[], ["--workers", "2"]], ids=["node", "workers"])
+def test_a_cluster_that_was_created_unasked_yields_its_address(tmp_path: Path, workers: list[str]) -> None:
+    """The first node restarts while its disk is not mounted."""
+    with Cluster(2, partitions=8, folder=tmp_path) as cluster:
+        first, second = cluster.nodes
+        first.stop()
+        first.wipe()
+        first.options += tuple(workers)
+        first.launch()
+        assert first.wait(DEADLINE_S) == Exit.REFUSED
+        assert "another cluster has a member at" in first.log
+
+        second.stop()
+        first.launch()
+        assert first.wait(DEADLINE_S) == Exit.REFUSED, "it must not serve until the next call"
+        first.options += ("--listen", "127.0.0.2:0")
+        first.start()
 
 
 def test_a_node_that_is_its_only_seed_does_not_create_a_cluster(tmp_path: Path) -> None:

@@ -357,6 +357,11 @@ def test_a_node_serves_other_machines_only_with_keys_or_while_told_so(tmp_path: 
 
     assert_refused("--listen", everywhere)
     trusting = [*command, "--listen", everywhere, "--trusted-network"]
+    empty = subprocess.run(trusting, capture_output=True, text=True, timeout=60, check=False)
+    assert (empty.returncode, "run dynafast init once" in empty.stderr) == (2, True)
+    subprocess.run(
+        ["init" if word == "serve" else word for word in trusting], capture_output=True, timeout=60, check=True
+    )
     with subprocess.Popen(trusting, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         try:
             assert any(line.startswith(b"ready") for line in process.stdout)

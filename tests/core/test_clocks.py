@@ -4,6 +4,7 @@ import pytest
 
 from dynafast import messages
 from dynafast._ext.clock import from_ms, to_ms
+from dynafast.core.cluster import identity
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.protocol import Op
 from tests.core.harness import EPOCH_MS, MS, Cluster, Member, Pipe
@@ -81,3 +82,15 @@ def test_a_member_of_another_cluster_causes_one_warning(role: str, name: str, wa
         assert Pipe(member).hello(role=role, cluster=bytes(16), name=name)[2] == "wrong-cluster"
     assert [text[:21] for text in warnings(cluster, "n0")] == ["n7 of another cluster"] * warns
     assert sum(event == "cluster.foreign-caller" for event, _ in member.events) == warns
+
+
+@pytest.mark.parametrize(
+    ("size", "is_provisional", "to", "ended"),
+    [(1, True, bytes(8), "disputed"), (1, True, None, None), (1, False, bytes(8), None), (2, True, bytes(8), None)],
+)
+def test_another_cluster_ends_only_a_lone_node_that_nobody_has_asked_to_create_one(size, is_provisional, to, ended):
+    member = Cluster(size).members[0]
+    if is_provisional:
+        identity.save_provisional(member.node.cluster.store)
+    assert Pipe(member).hello(role="peer", cluster=bytes(16), name="n7", to=to)[2] == "wrong-cluster"
+    assert member.node.ended == ended

@@ -31,6 +31,7 @@ _EPOCH = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
 _GRANT = b"grant/"
 _PERMIT = b"permit"
 _PROTECTED = b"protected"
+_PROVISIONAL = b"provisional"
 _REMOVED = b"removed"
 _IN_REGIONS = " in regions"  # follows the name of the hash in a data directory with regions, and in a JOIN's response
 _DELTA_SHARE_MAX = 1 / 4  # of the size of an entry's seats
@@ -212,6 +213,22 @@ def save_removal(store: Store) -> None:
 def was_removed(store: Store) -> bool:
     """Whether the node of this directory has been told of its removal. It must never start again."""
     return store.read(Family.META, _REMOVED) is not None
+
+
+def save_provisional(store: Store, disputed_address: str = "") -> None:
+    """Remember that this node has created its cluster only because its data directory was empty. The caller syncs.
+
+    *disputed_address* is the node's address, if another cluster has called it there as one of its members.
+    """
+    batch = Batch()
+    batch.put(Family.META, _PROVISIONAL, disputed_address.encode())
+    store.write(batch)
+
+
+def load_provisional(store: Store) -> str | None:
+    """Return the address that `save_provisional` was last given, which may be empty; None if it was never called."""
+    data = store.read(Family.META, _PROVISIONAL)
+    return None if data is None else data.decode()
 
 
 def protect(store: Store) -> None:
