@@ -106,11 +106,11 @@ cdef class StatePage:
         deletions: how many states have no value.
 
     Raises:
-        ValueError: *data* is corrupt, or has a later format.
+        ValueError: *data* is corrupt, has a later format, or has more than *count_max* states and values together.
     """
 
-    def __cinit__(self, bytes data not None=_HEAD):
-        cdef uint64_t length = 0, format = 0
+    def __cinit__(self, bytes data not None=_HEAD, uint64_t count_max=2**63):
+        cdef uint64_t length = 0, format = 0, elements
         cdef Cursor c
         cdef State state
         cdef Value value
@@ -123,6 +123,9 @@ cdef class StatePage:
             raise ValueError(f"the page has format {format}: it is corrupt, or needs a later release of dynafast")
         if length - 1 > <uint64_t>(c.end - c.at) // FIELDS:
             raise ValueError("the page is truncated")
+        elements = length - 1
+        if elements > count_max:
+            raise ValueError(f"the page has more than {count_max} states")
         self.places = <Place *>PyMem_Malloc(length * sizeof(Place))
         if self.places == NULL:
             raise MemoryError
@@ -133,6 +136,9 @@ cdef class StatePage:
             self.places[i].position = position_of(PyBytes_FromStringAndSize(<const char *>state.key, state.key_size))
             if i and _compare(self, i - 1, self, i) >= 0:
                 raise ValueError(f"state {i} of the page is out of order")
+            elements += state.count
+            if elements > count_max:
+                raise ValueError(f"the page has more than {count_max} states and values")
             c = state.values
             for _ in range(state.count):
                 if not read_value(&c, &value) or value.size > _VALUE_MAX:

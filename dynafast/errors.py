@@ -220,6 +220,18 @@ class BackupError(DynafastError):
     """A backup cannot be written, read or restored."""
 
 
+class IncompleteError(BackupError):
+    """A backup, a restore or a mirror has done only a part of its job. That part is kept.
+
+    Attributes:
+        result: what the call would have returned.
+    """
+
+    def __init__(self, message: str, result: Any = None) -> None:
+        super().__init__(message)
+        self.result = result
+
+
 class ExportFileError(DynafastError):
     """The file is no export of `dynafast export`, belongs to another cluster, or is corrupt or incomplete."""
 

@@ -199,6 +199,8 @@ class Op(IntEnum):
     LOAD = 59, "step writer round rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PAGE = 64, "prefix cursor end packed relay", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     LOCAL_PAGE = 132, "prefix cursor end packed relay", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    WIDE_PAGE = 134, "prefix cursor end packed relay absent", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    WIDE_LOCAL_PAGE = 135, "prefix cursor end packed relay absent", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     MATCH = 65, "prefix bounded now extents", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     APPLY_PAGE = 66, "writer page", Role.CLIENT | Role.PEER, Level.WRITE, Scope.HANDLER
     TOP = 80, "prefix", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
@@ -210,7 +212,7 @@ class Op(IntEnum):
 
 # The requests of clients that wait for a node's budget. The others are cheap, wait on purpose, or are an operator's.
 BUDGETED = frozenset({Op.GET, Op.PUT, Op.CHANGE, Op.GET_FOR_UPDATE, Op.RANGE, Op.SLOPPY_RANGE, Op.SCAN, Op.STATES})
-BUDGETED |= {Op.PAGE, Op.LOCAL_PAGE, Op.APPLY, Op.APPLY_PAGE, Op.FENCE, Op.USAGE}
+BUDGETED |= {Op.PAGE, Op.LOCAL_PAGE, Op.WIDE_PAGE, Op.WIDE_LOCAL_PAGE, Op.APPLY, Op.APPLY_PAGE, Op.FENCE, Op.USAGE}
 
 
 class Status(StrEnum):

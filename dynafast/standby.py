@@ -5,7 +5,7 @@ holds the mirror's checkpoint. Any earlier checkpoint is safe to resume from, si
 """
 
 from enum import IntEnum
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import is_uint
@@ -36,6 +36,7 @@ class ClusterRole(NamedTuple):
         swept: whether all replicas have been searched for stale keys since the last full copy.
         synced: a timestamp of this cluster. It has every write that the source had acknowledged by then.
         horizon: a timestamp of the source, not below any that has been copied.
+        losses: how often the source had accepted a loss of data when the first mirror of this term started.
     """
 
     term: int = 0
@@ -49,6 +50,7 @@ class ClusterRole(NamedTuple):
     swept: bool = True
     synced: int = 0
     horizon: int = 0
+    losses: int = 0
 
     @property
     def rank(self) -> tuple[int, int, int]:
@@ -60,16 +62,20 @@ class ClusterRole(NamedTuple):
         return self.rank == other.rank and self.nonce == other.nonce
 
     def merge(self, other: "ClusterRole") -> "ClusterRole":
-        """Return the higher of two roles, with the higher horizon of its term."""
+        """Return the higher of two roles, with the higher horizon and losses of its term."""
         is_newer = other.sequence > self.sequence if self.holds(other) else other.rank > self.rank
         winner = other if is_newer else self
-        return winner._replace(horizon=max(self.horizon, other.horizon)) if self.term == other.term else winner
+        if self.term != other.term:
+            return winner
+        return winner._replace(horizon=max(self.horizon, other.horizon), losses=max(self.losses, other.losses))
 
     @classmethod
     def from_wire(cls, fields: object) -> Self:
         """Return the role in a map of ``_asdict``. Unknown fields are ignored. Raises PeerProtocolError."""
-        if isinstance(fields, dict) and all(_is_like(fields.get(name), one) for name, one in cls()._asdict().items()):
-            role = cls(*(fields[name] for name in cls._fields))
+        # A role that release 0.5.0 has stored or passed on has no losses.
+        given: dict[str, Any] = {"losses": 0} | fields if isinstance(fields, dict) else {}
+        if all(_is_like(given.get(name), one) for name, one in cls()._asdict().items()):
+            role = cls(*(given[name] for name in cls._fields))
             if role.phase <= Phase.PRIMARY:
                 return role
         raise PeerProtocolError("the role of a cluster is malformed")

@@ -32,6 +32,14 @@ def _reset_logging():
         sys.modules["structlog"].reset_defaults()
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _own_state(tmp_path_factory):
+    """A backup notes the volume that it is on. That must not reach the home of whoever runs the tests."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
 def pytest_runtest_setup(item):
     if item.get_closest_marker("compiled_bugs"):
         need_compiled_bugs()

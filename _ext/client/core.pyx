@@ -44,7 +44,9 @@ cdef double QUIET_S = 1.0  # a connection on which nothing has arrived for so lo
 cdef double _RING_AGE_MAX_S = RING_AGE_MAX_S
 
 # The requests for which a node counts the seats of its own region.
-cdef frozenset _LOCAL_OPS = frozenset({Op.GET, Op.PUT, Op.RANGE, Op.SLOPPY_RANGE, Op.SCAN, Op.LOCAL_PAGE})
+cdef frozenset _LOCAL_OPS = frozenset(
+    {Op.GET, Op.PUT, Op.RANGE, Op.SLOPPY_RANGE, Op.SCAN, Op.LOCAL_PAGE, Op.WIDE_LOCAL_PAGE}
+)
 
 __all__ = [
     "RING_AGE_MAX_S",

@@ -112,6 +112,25 @@ cdef class Quorums:
         """Whether *votes* can agree, and see every write that the cluster's W has acknowledged in any region."""
         return self._agrees_in_each_region(list(votes), hosts, max(self.r, self.to_meet_writes))
 
+    def meets_handed_writes(self, votes, silent):
+        """Whether *votes* see every write that fallbacks have helped to acknowledge, once their hints are delivered.
+
+        *silent* has the seats of each host whose hints are unknown, and *votes* are of the other hosts. A silent host
+        without a seat may have been a fallback, so a write can be on one seat fewer. For example, take N = 3 and W = 2.
+        If a replica is silent, the other two must vote. If any other host is, all three must.
+        """
+        cdef int region, scope
+        for region in self.regions:
+            scope = ((1 << self.n) - 1) << (self.n * region)
+            fallbacks = len([seats for seats in silent if not seats & scope])
+            if _count_pairs(votes, scope).seats < self.to_meet_writes + fallbacks:
+                return False
+        return True
+
+    def may_hide_write(self, int hosts):
+        """Whether an acknowledged write of an ordinary key may be on so many *hosts* alone."""
+        return hosts >= self.w
+
     def meets_every_read(self, votes, int hosts):
         """Whether *votes* can agree, and store a write as the cluster's W does, in every region."""
         return self._agrees_in_each_region(list(votes), hosts, self.w)

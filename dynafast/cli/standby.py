@@ -19,7 +19,7 @@ from dynafast.copies import promotion
 from dynafast.copies.driver import run
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import Meter
-from dynafast.errors import ConfigError, RefusedError
+from dynafast.errors import ConfigError, IncompleteError, RefusedError
 from dynafast.log_queue import queue_stderr
 from dynafast.standby import ClusterRole, Phase
 
@@ -51,6 +51,9 @@ def mirror(
     The source (--at) must run with --feed. The target must be empty, or a standby. It then refuses all other writes
     until dynafast promote. The mirror keeps its position in the standby, so it can be killed and started again on any
     machine, preferably near the standby.
+
+    If the source accepts a loss of data, the mirror exits with 4, so that the standby keeps its copy. To let it
+    continue, run dynafast demote on the standby.
     """
     if not once:  # there, status 0 means that the standby has caught up
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
@@ -96,30 +99,42 @@ def _client(option: str, nodes: tuple[str, ...], timeout: float, ca: str | None,
 
 
 @click.command()
-@click.option("--accept-loss", is_flag=True, help="Promote even in the middle of a full copy, or with a broken table.")
+@click.option(
+    "--accept-loss", is_flag=True, help="Succeed even with an unfinished copy, a broken table or a lost stream."
+)
 @node_options(timeout_s=30.0)
 def promote(*, accept_loss: bool, at: tuple[str, ...], timeout: float) -> None:
     """Make a standby take writes.
 
     It shuts out the mirror, raises the clock above the source's, and makes DynamoDB tables consistent. Writes that the
     mirror has not copied are lost. It needs a majority of the replicas of every partition, and nothing of the source.
-    If it is interrupted, run it again.
+    If it is interrupted, run it again. If the cluster lacks anything else, such as a table's stream, the exit status
+    is 4.
+
+    Never promote a cluster while another takes the writes for the same data.
     """
     from dynafast.cli.importing import TABLE_PACKAGES  # here: a mirror needs none of this in memory
 
+    losses: list[str] = []
+
+    def lost(clause: str) -> None:
+        if clause not in losses:
+            losses.append(clause)
+            warn(clause)
+
     with open_client(at, timeout) as client, needing(TABLE_PACKAGES), reporting() as progress:
-        job = promotion.promote(Meter("repair tables", progress), warn, accept_loss=accept_loss)
+        job = promotion.promote(Meter("repair tables", progress), lost, accept_loss=accept_loss)
         role, now = run(job, target=client)
     if role.phase == Phase.PRIMARY:
         click.echo("the cluster is not a standby: it takes writes already")
         return
     click.echo("promoted: the cluster takes writes")
-    if not role.complete:
-        warn("its full copy was unfinished: keys may be missing, stale or undeleted")
-    elif not role.source:
-        click.echo("no mirror has written to it since it was demoted")
-    else:
+    if not role.source:
+        click.echo("no mirror has written to it since it was demoted. If another cluster has taken over, demote one")
+    elif role.complete:
         click.echo(f"it has every write that the source acknowledged until {to_seconds(now - role.synced):.1f} s ago")
+    if losses and not accept_loss:
+        raise IncompleteError("the cluster takes writes, but differs from its source as the warnings above say")
 
 
 @click.command()
@@ -128,8 +143,10 @@ def promote(*, accept_loss: bool, at: tuple[str, ...], timeout: float) -> None:
 def demote(*, yes: bool, at: tuple[str, ...], timeout: float) -> None:
     """Make a cluster a read-only standby.
 
-    This changes no data, and dynafast promote undoes it. But the next mirror into the cluster replaces all its keys
-    with the source's. Use it to stop writes for a planned failover, and to fail back. All members must be up.
+    This changes no data. But the next mirror into the cluster replaces all its keys with the source's. Use it to stop
+    writes for a planned failover, and to fail back. All members must be up.
+
+    As long as no other cluster has been promoted in its place, dynafast promote undoes it.
     """
     with open_client(at, timeout) as client:
         if not yes:

@@ -3,7 +3,7 @@
 import logging
 import operator
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import timedelta
 from typing import NamedTuple
 
@@ -15,11 +15,12 @@ from dynafast.copies.backups.locations import backups_at
 from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.saving import TIMEOUT_S, save
 from dynafast.copies.driver import run
+from dynafast.copies.formats.doubts import Doubt
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import OnProgress, Progress
 from dynafast.copies.results import RestoreResult, TableOutcome
 from dynafast.dynamodb.layout import is_table_name
-from dynafast.errors import AccessDeniedError, BackupError, ConfigError
+from dynafast.errors import AccessDeniedError, BackupError, ConfigError, IncompleteError
 from dynafast.tokens import claim
 
 __all__ = ["BackupResult", "Progress", "RestoreResult", "TableOutcome", "backup", "covered_prefix", "mirror", "restore"]
@@ -63,8 +64,8 @@ def backup(
     """Add a backup of a running cluster to a directory or a bucket, as ``dynafast backup`` does.
 
     The first is full. If all nodes run with ``--feed``, later ones save only what has changed. A call that fails or is
-    interrupted leaves the earlier backups as they were. A full backup first waits for hinted handoff. If hints remain,
-    a warning goes to the logger ``dynafast`` (docs/operations/backup.md).
+    interrupted leaves the earlier backups as they were. A full backup first waits for hinted handoff
+    (docs/operations/backup.md).
 
     Args:
         client: a client of the cluster. Other threads may use it meanwhile.
@@ -78,6 +79,7 @@ def backup(
         progress: is called with a `Progress` after each page, in the calling thread.
 
     Raises:
+        IncompleteError: the backup is kept, but may lack acknowledged writes, or old ones could not be deleted.
         BackupError: the location cannot be written, another run is writing to it, or it has backups of other data.
         UnavailableError: too few nodes respond.
     """
@@ -85,22 +87,21 @@ def backup(
     if keep is not None and operator.index(keep) < 1:
         raise ConfigError(f"keep must be at least 1, got {keep}")
     backups, covered = backups_at(location), covered_prefix(client, as_bytes(prefix, "a prefix"))
-    job = save(
-        backups,
-        covered,
-        full=full,
-        local=local,
-        timeout_s=as_seconds(timeout),
-        rate=rate,
-        progress=progress,
-        warn=_log.warning,
+    job = save(backups, covered, full=full, local=local, timeout_s=as_seconds(timeout), rate=rate, progress=progress)
+    saved = run(job, source=client)
+    found = saved.summary
+    result = BackupResult(
+        found.number, found.parent is None, saved.reason, found.data_ms / 1000, found.keys, found.deletions, saved.size
     )
-    found, size, reason = run(job, source=client)
-    if keep is not None:
-        prune(backups, keep, progress=progress, postponed=_log.warning)
-    return BackupResult(
-        found.number, found.parent is None, reason, found.data_ms / 1000, found.keys, found.deletions, size
-    )
+    failures = [saved.failure] if saved.failure else []
+    try:
+        if keep is not None:
+            prune(backups, keep, scheduled=True, progress=progress)
+    except BackupError as error:
+        failures.append(str(error))
+    if failures:
+        raise IncompleteError("; ".join(failures), result)
+    return result
 
 
 def restore(
@@ -113,6 +114,7 @@ def restore(
     new_name: str | None = None,
     overwrite: bool = False,
     exact: bool = False,
+    accept: Iterable[str] = (),
     rate: float | None = None,
     timeout: float | timedelta = TIMEOUT_S,
     progress: OnProgress | None = None,
@@ -131,12 +133,14 @@ def restore(
         new_name: give that table this name.
         overwrite: allow a cluster with data, and replace the keys and tables that the backup has.
         exact: as *overwrite*, and delete the keys and tables that the backup lacks.
+        accept: the doubts that do not fail the restore, of "incomplete", "empty" and "differences".
         rate: write at most so many keys per second; None: no limit.
         timeout: seconds without progress after which the restore fails.
         progress: is called with a `Progress` after each page, in the calling thread.
 
     Raises:
-        BackupError: a file is missing or corrupt, the cluster has data in the way, or a table is incomplete.
+        IncompleteError: a table is not as it was saved. All else is restored.
+        BackupError: a file is missing or corrupt, the backup is doubtful, or the cluster has data in the way.
         WriteUncertainError: too few nodes respond.
     """
     check_arguments(client, rate)
@@ -146,11 +150,20 @@ def restore(
     if (table is None and new_name is not None) or (table is not None and prefix):
         raise ConfigError("new_name needs a table, and a table cannot be combined with a prefix")
     scope = as_bytes(prefix, "a prefix"), table, new_name, overwrite, exact
-    request = restoring.Request(to, *scope, rate, check_timeout(as_seconds(timeout)), progress, _log.warning)
+    request = restoring.Request(
+        to, *scope, rate, check_timeout(as_seconds(timeout)), progress, _log.warning, _doubts(accept)
+    )
     result = run(restoring.restore(backups_at(location), request), target=client)
     if failures := [str(one.failure) for one in result.tables if one.failure is not None]:
-        raise BackupError("; ".join(failures))
+        raise IncompleteError("; ".join(failures), result)
     return result
+
+
+def _doubts(accept: Iterable[str]) -> frozenset[Doubt]:
+    names = [accept] if isinstance(accept, str) else list(accept)
+    if not all(name in restoring.DOUBTS for name in names):
+        raise ConfigError(f"accept takes only {', '.join(restoring.DOUBTS)}; got {names!r}")
+    return frozenset(map(Doubt, names))
 
 
 def mirror(
@@ -180,7 +193,9 @@ def mirror(
 
     Raises:
         RefusedError: the target has data or has been promoted, another mirror has taken over, or the source has no
-            feed.
+            feed. With the code ``would-lose``, the source has accepted a loss of data that the standby may still have.
+        UnavailableError: with *once*, too few nodes of either cluster respond.
+        IncompleteError: with *once*, a node of the standby that is down may keep keys that the source has deleted.
     """
     check_arguments(source, rate)
     check_arguments(target, rate)

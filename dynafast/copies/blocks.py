@@ -27,6 +27,7 @@ else:
 MARK = b"\xffDFBLOCK"
 LEVEL = 1  # a higher one takes much longer and saves little
 BLOCK_MAX = 256 * 1024 * 1024  # bytes, compressed or not
+ELEMENTS_MAX = 1_000_000  # states and values of a page, which is also the codec's limit for any other item
 PIECE_SIZE = 16 * 1024 * 1024  # a larger block is measured before it is kept
 CHECK_SIZE = 1024 * 1024  # of one read, while the checksum of such a block is computed
 
@@ -56,7 +57,7 @@ def read_block(file: BinaryIO) -> Any:
         data = next(pieces)
         if sum(map(len, pieces)):
             data = zstd.decompress(payload) if is_page else zlib.decompress(payload)
-        return StatePage(data) if is_page else loads(data)
+        return StatePage(data, ELEMENTS_MAX) if is_page else loads(data)
     except (ValueError, zlib.error, zstd.ZstdError):
         return None
 

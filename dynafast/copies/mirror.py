@@ -18,10 +18,13 @@ from dynafast.backoff import Backoff
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.apply import REQUEST_SIZE, Writer, is_final
 from dynafast.client.calls.items import JANITOR_ITEMS
-from dynafast.client.feed import PackedPage
-from dynafast.client.feed.consumer import Consumer, obstacle_of
+from dynafast.client.feed import Change, PackedPage
+from dynafast.client.feed.consumer import Consumer, is_within_scan, obstacle_of
+from dynafast.client.feed.requests import losses_in
+from dynafast.client.feed.scan import Absent
 from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, sleep, target_core
+from dynafast.copies.lanes import write_with_bases
 from dynafast.copies.listing import Listing, part_before, sweep
 from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, Retries, copy
 from dynafast.copies.sink import paced
@@ -31,6 +34,7 @@ from dynafast.errors import (
     BadCursorError,
     DynafastError,
     FeedGapError,
+    IncompleteError,
     PeerProtocolError,
     RefusedError,
     UnavailableError,
@@ -57,7 +61,9 @@ class _Changes:
     """The source of a mirror's pages. It ends each time that it has caught up, and can then be read again.
 
     Attributes:
-        ask: makes a call of the source cluster, and retries it.
+        retried: runs a job that reads the source cluster, and retries it.
+        await_hints: returns the hosts that a full copy must do without.
+        check_losses: is given the source's losses with each page, and may end the mirror before that is applied.
         cursor: where the feed continues behind the pages that it has read; empty: all keys must be copied.
         once: the mirror has to end, so it fails if the feed gets no closer to catching up.
         time, read_at: the source's time and the monotonic one, after the last read.
@@ -65,7 +71,9 @@ class _Changes:
         reads_all_logs: until it has caught up, a new consumer waits briefly for all logs, and not only for a quorum.
     """
 
-    ask: Callable[[Begin[Any]], Job[Any]]
+    retried: Callable[[Callable[[], Job[Any]]], Job[Any]]
+    await_hints: Callable[[], Job[Absent | None]]
+    check_losses: Callable[[int], None]
     timeout_s: float
     rate: float | None
     cursor: bytes
@@ -75,6 +83,7 @@ class _Changes:
     part: float = 0.0
     reads_all_logs: bool = False
     _is_scanning: bool = False
+    _absent: Absent | None = None
     _consumer: Consumer | None = None
     _slowness: int = SLOWNESS_MIN  # see `Consumer`
     _retries: Retries = field(default_factory=Retries)
@@ -90,7 +99,7 @@ class _Changes:
         if not self._ready:
             if self._final is not None:
                 raise self._final
-            read, self.time = yield from self.ask(self._next_pages)
+            read, self.time = yield from self.retried(self._read_ahead)
             self.read_at = yield from now()
             states = (
                 [read[0].states] if len(read) == 1 else merge_runs([[one.states] for one in read], 4 * REQUEST_SIZE)
@@ -103,6 +112,11 @@ class _Changes:
         if (page := self._ready.popleft()) is not None and page.keys and self._is_scanning:
             self.part = part_before(page.content.last)
         return page
+
+    def _read_ahead(self) -> Job[tuple[list[PackedPage], int]]:
+        if self._consumer is None and is_within_scan(self.cursor or None):
+            self._absent = yield from self.await_hints()
+        return (yield from of_source(self._next_pages))
 
     def _next_pages(self, call: Call) -> Generator[Step, Any, tuple[list[PackedPage], int]]:
         """Return the next pages and the source's time. After an error, the next call resumes from the cursor."""
@@ -117,12 +131,16 @@ class _Changes:
                 timeout=timeout_s,
                 follow=not must_end,
                 slowness=self._slowness,
+                absent=self._absent,
             )
         pages: list[PackedPage] = []
         try:
             while not pages or _has_backlog(pages):
-                pages.append((yield from consumer.packed_page(call)))
+                page = yield from consumer.packed_page(call)
+                self.check_losses(consumer.losses)
+                pages.append(page)
         except DynafastError as error:
+            self.check_losses(consumer.losses)
             if isinstance(error, UnavailableError):  # the link may be too slow for a large value
                 self._slowness = min(SLOWNESS_MAX, 2 * self._slowness)
                 if self.once and self._retries.gives_up(obstacle_of(error)):
@@ -134,7 +152,9 @@ class _Changes:
             self._slowness, consumer = self._slowness // 2, None
         if pages[-1].caught_up and must_end:
             self.reads_all_logs, consumer = False, None
-        self._consumer = consumer
+
+        # The scan gets a consumer of its own, so that it waits for the hints of all writes before the first cursor.
+        self._consumer = consumer if self.cursor else None
         return pages, call._core.time
 
 
@@ -188,15 +208,21 @@ class Mirror:
                 return self.count
 
     def _follow(self) -> Job[None]:
-        changes = self._changes = _Changes(self._of_source, self._timeout_s, self._rate, self._role.cursor, self._once)
+        changes = self._changes = _Changes(
+            partial(self._retried, "source"),
+            self._await_hints,
+            self._check_losses,
+            self._timeout_s,
+            self._rate,
+            self._role.cursor,
+            self._once,
+        )
         marked_at = yield from now()  # catching up vouches for all writes before this moment
         while True:
             meter = Meter(
                 "full copy", None if self._role.complete else self._progress, rate=self._rate, part=lambda: changes.part
             )
             try:
-                if not (changes.cursor or self._once):  # with `once`, `_attach` has done that
-                    yield from self._retried("source", self._await_hints)
                 yield from self._catch_up(meter)
                 if (yield from self._is_sweep_due()):
                     yield from self._sweep()
@@ -213,7 +239,7 @@ class Mirror:
                 yield from self._checkpoint()
             if self._once:
                 if not self._role.swept:
-                    self._notify(_NOT_SWEPT)
+                    raise IncompleteError(_NOT_SWEPT, self.count)
                 return
 
     def _catch_up(self, meter: Meter) -> Job[None]:
@@ -224,6 +250,7 @@ class Mirror:
     def _attach(self) -> Job[None]:
         """Check both clusters, and become the standby's only writer."""
         source, is_demoted = yield from self._of_source(_checked_source)
+        losses = yield from self._of_source(_losses)
         role, target = yield from self._of_target(_role_and_id)
         if source == target:
             raise RefusedError("--at and --to name the same cluster", code="conflict")
@@ -243,10 +270,15 @@ class Mirror:
                 role = yield from self._of_target(Call.demote)
             yield from self._of_target(_converge)  # no write from its time as a primary may come to light later
             role = role._replace(source=source, complete=False, swept=(yield from _is_empty(self._of_target, ())))
+            role = role._replace(losses=losses)
         elif not role.cursor:
             role = _for_full_copy(role)  # an earlier mirror may have copied keys that have been deleted since
-        if self._once:
-            yield from self._retried("source", self._await_hints)
+        self._role = role
+        self._check_losses(losses)
+
+        # The feed has every write that W hosts have acknowledged. One with a lower w may be only in a hint.
+        if self._once and role.complete:
+            yield from self._retried("source", partial(await_handoff, self._timeout_s))
         nonce = (yield from target_core()).random.randbytes(8)
         self._role = role = role._replace(generation=role.generation + 1, nonce=nonce, sequence=0)
         if role.generation >> 62 - COUNTER_BITS:
@@ -263,14 +295,17 @@ class Mirror:
         if is_demoted:
             raise RefusedError(_DEMOTED_SOURCE, code="conflict")
 
-    def _await_hints(self) -> Job[None]:
-        """Wait for hinted handoff. A mirror that keeps running can do without, since the feed has each delivery."""
+    def _await_hints(self) -> Job[Absent | None]:
+        """Wait for hinted handoff. Unlike a backup, a full copy does not settle for less than all writes."""
         backlog = yield from await_handoff(self._timeout_s)
-        if (warning := backlog.warning("the standby")) is None:
-            return
-        if self._once and (backlog.hints or backlog.unreached):
-            raise UnavailableError(f"{warning}: run this again once dynafast status shows no hints")
-        self._notify(warning)
+        if backlog.is_hopeless:
+            raise UnavailableError(f"the standby cannot catch up: {backlog}")
+        return backlog.absent
+
+    def _check_losses(self, losses: int) -> None:
+        """End the mirror if the source has accepted a loss in this term. An operator confirms it by a new term."""
+        if losses > self._role.losses:
+            raise RefusedError(_SOURCE_HAS_LOST_DATA, code="would-lose")
 
     def _start_over(self, error: FeedGapError | BadCursorError) -> Job[None]:
         cause = "the source's feed has a gap" if isinstance(error, FeedGapError) else "the checkpoint is invalid"
@@ -287,11 +322,14 @@ class Mirror:
 
     def write(self, page: Page[StatePage]) -> Job[None]:
         """See `Sink.write`."""
-        yield from self._apply(page.content, self._changes.time)
+        yield from self._apply_with_bases(page.content)
         cursor, caught_up = page.cursor or (self._role.cursor, False)
         self._role = self._role._replace(cursor=cursor)
         if not caught_up and (yield from now()) >= self._saved_at + CHECKPOINT_S:
             yield from self._checkpoint()
+
+    def _apply_with_bases(self, page: StatePage) -> Job[None]:
+        return write_with_bases(page, self._read_keys, lambda part: self._apply(part, self._changes.time))
 
     def _apply(self, page: StatePage, source_time: int) -> Job[None]:
         """Apply states, once the standby has stored a horizon above their timestamps."""
@@ -333,12 +371,22 @@ class Mirror:
 
         A replica that is away may hold a key that no other has. So the sweep is repeated once all have converged.
         """
-        is_thorough = yield from self._of_target(_has_converged)
+        is_thorough = yield from self._await_convergence()
         if is_thorough or not self._role.complete:
             self._changes.forget()  # it may be older than what the sweep reads
             self._changes.reads_all_logs = True  # the sweep may see a write that only one replica has
             yield from sweep(Listing(self._of_target), Listing(self._of_source).next, self._copy_keys, FEED_KEYS_MAX)
         self._role, self._swept_at = self._role._replace(swept=is_thorough), (yield from now())
+
+    def _await_convergence(self) -> Job[bool]:
+        """Return whether the standby's replicas are equal. A mirror that keeps running looks again later instead."""
+        if not self._once:
+            return (yield from self._of_target(_has_converged))
+        try:
+            yield from self._of_target(_converge)
+        except UnavailableError:
+            return False
+        return True
 
     def _catch_up_with_sweep(self, meter: Meter) -> Job[None]:
         """Apply the writes that the sweep may have seen. Until then, the copy is not complete.
@@ -350,8 +398,20 @@ class Mirror:
 
     def _copy_keys(self, keys: list[bytes]) -> Job[None]:
         while keys:
-            changes, keys = yield from self._of_source(partial(read_states, keys=keys, timeout_s=READ_S))
-            yield from self._apply(StatePage.of(changes), self._changes.time)
+            changes, keys = yield from self._read_some(keys)
+            yield from self._apply_with_bases(StatePage.of(changes))
+
+    def _read_keys(self, keys: list[bytes]) -> Job[list[Change]]:
+        found: list[Change] = []
+        while keys:
+            changes, keys = yield from self._read_some(keys)
+            found += changes
+        return found
+
+    def _read_some(self, keys: list[bytes]) -> Job[tuple[list[Change], list[bytes]]]:
+        changes, unread, losses = yield from self._of_source(partial(read_states, keys=keys, timeout_s=READ_S))
+        self._check_losses(losses)
+        return changes, unread
 
     # ---- calls
 
@@ -391,7 +451,12 @@ _EMPTY_SOURCE = (
 )
 _DEMOTED_SOURCE = (
     "the source is demoted and the target has data, so they may be swapped."
-    " Mirror from the cluster that has the data to keep, after dynafast promote if it is demoted"
+    " Mirror from the cluster that has the data to keep. Only if neither takes writes, run dynafast promote on that one"
+)
+_SOURCE_HAS_LOST_DATA = (
+    "the mirror has stopped, since a node of the source was removed with a loss of data, of which the standby may have"
+    " the last copy. To keep that, fail over, or export the standby and import the file into the source."
+    " To let the mirror continue, and delete whatever the source then lacks, run dynafast demote on the standby"
 )
 _LOG_TOO_SHORT = (
     "the source's change log does not outlast a full copy:"
@@ -452,6 +517,11 @@ def _checked_source(call: Call) -> Generator[Step, Any, tuple[bytes, bool]]:
     return bytes.fromhex(status["cluster"]["id"]), bool(standby)
 
 
+def _losses(call: Call) -> Generator[Step, Any, int]:
+    """Return the source's losses, as any node knows them that states them."""
+    return losses_in((yield from call.feed_request(Op.STATES, [])))
+
+
 def _role_and_id(call: Call) -> Generator[Step, Any, tuple[ClusterRole, bytes | None]]:
     return (yield from call.exchange_role())[0], call._core.cluster
 
@@ -474,4 +544,4 @@ def _has_converged(call: Call) -> Generator[Step, Any, bool]:
 
 def _converge(call: Call) -> Generator[Step, Any, None]:
     if not (yield from _has_converged(call)):
-        raise UnavailableError("a first copy needs all nodes up and their replicas equal: see dynafast check")
+        raise UnavailableError("a full copy needs all nodes up and their replicas equal: see dynafast check")

@@ -164,6 +164,19 @@ def retried(attempt: Callable[[], Job[_T]]) -> Job[_T]:
     return Retries().run(attempt)
 
 
+def awaited(attempt: Callable[[], Job[_T]], timeout_s: float) -> Job[_T]:
+    """Run a job again after each transient error, until it has failed for *timeout_s*. The feed waits like that too."""
+    until = (yield from now()) + timeout_s
+    pauses = iter(RETRY)
+    while True:
+        try:
+            return (yield from attempt())
+        except TRANSIENT:
+            if (yield from now()) >= until:
+                raise
+        yield from sleep(next(pauses))
+
+
 def copy(
     source: Source[_C],
     sink: Sink[_C],

@@ -18,28 +18,35 @@ from dynafast.standby import ClusterRole, Phase
 REPAIR_TRIES = 3
 
 
-def promote(meter: Meter, warn: Callable[[str], object], *, accept_loss: bool) -> Job[tuple[ClusterRole, int]]:
-    """Promote the target. Return its role and time when its mirror was shut out; `Phase.PRIMARY`: it was no standby."""
+def promote(meter: Meter, lost: Callable[[str], object], *, accept_loss: bool) -> Job[tuple[ClusterRole, int]]:
+    """Promote the target. Return its role and time when its mirror was shut out; `Phase.PRIMARY`: it was no standby.
+
+    *lost* is given a clause about each thing that the cluster lacks of its source, apart from the latest writes.
+    """
     role, now = yield from of_target(partial(Call.begin_promotion, accept_loss=accept_loss))
     if role.phase == Phase.PRIMARY:
         return role, now
     if role.horizon and (yield from of_target(partial(definitions, prefix=b""))):  # without one, no mirror has written
-        failures = yield from _repair_tables(role, meter, warn)
+        failures = yield from _repair_tables(role, meter, lost)
         for table, cause in failures.items():
-            warn(f"table {table} could not be repaired: {cause}")
+            lost(f"table {table} could not be repaired: {cause}")
         if failures and not accept_loss:
             raise RefusedError("the promotion is not finished: run it again, or add --accept-loss", code="would-lose")
     yield from of_target(partial(Call.end_promotion, role=role))
+    if not role.complete:
+        lost("its full copy was unfinished: keys may be missing, stale or undeleted")
+    elif not role.swept:
+        lost("a node was down or behind after its last full copy, and may bring back keys that the source had deleted")
     return role, now
 
 
-def _repair_tables(role: ClusterRole, meter: Meter, warn: Callable[[str], object]) -> Job[dict[str, str]]:
+def _repair_tables(role: ClusterRole, meter: Meter, lost: Callable[[str], object]) -> Job[dict[str, str]]:
     """Make half-copied tables whole, while no gateway can write. Return those that failed, each with the cause."""
     from dynafast.dynamodb.repair import repair_tables  # here: it needs an extra
 
     def attempt() -> Job[dict[str, str]]:
         yield from of_target(partial(Call.admit, role=role))
-        return (yield from perform(repair_tables((yield from new_context()), meter.add, warn)))
+        return (yield from perform(repair_tables((yield from new_context()), meter.add, lost)))
 
     for _ in range(REPAIR_TRIES - 1):
         with suppress(DynafastError):  # a node has restarted, say, and forgotten that this client may write

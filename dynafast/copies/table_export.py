@@ -4,8 +4,9 @@ from functools import partial
 from operator import truediv
 from pathlib import Path
 
+from dynafast.client.calls import Call
 from dynafast.copies.formats import s3
-from dynafast.copies.jobs import Job
+from dynafast.copies.jobs import Job, of_target
 from dynafast.copies.operations import new_context, perform
 from dynafast.copies.pipeline import Meter
 from dynafast.copies.tables import live_definition
@@ -23,6 +24,8 @@ def export_table(root: Path, name: str, meter: Meter) -> Job[tuple[int, int]]:
 
     Like all work on tables, this makes its calls of the target.
     """
+    if not ((yield from of_target(Call.status)).get("standby") or {}).get("complete", True):
+        raise ExportFileError("the cluster is a standby whose full copy is unfinished: wait, or export from its source")
     if (definition := (yield from live_definition(name))) is None:
         raise BadRequestError(f"there is no table {name!r}")
     if root.exists() and (not root.is_dir() or any(root.iterdir())):

@@ -5,6 +5,7 @@ against this layout before anybody follows it. The module needs none of the gate
 recognise tables without them.
 """
 
+import json
 import re
 from typing import NamedTuple
 
@@ -45,6 +46,14 @@ def is_stored_by_gateways(key: bytes, value: bytes) -> bool:
     if key == CATALOG_KEY:
         return value.startswith(b"DT") and bool(_has_format(value))
     return key == JANITOR_KEY or bool(_split(key) and _has_format(value))
+
+
+def table_prefix(record: bytes) -> object:
+    """Return the `Shard.prefix` of the table in a catalog record; None if it has no table, or is malformed."""
+    try:
+        return json.loads(record[3:])[0]["prefix"]
+    except (ValueError, LookupError, TypeError, RecursionError):
+        return None
 
 
 def is_shard(key: bytes, kind: str) -> bool:

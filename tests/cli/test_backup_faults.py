@@ -56,7 +56,7 @@ def test_separate_runs_recover_once_any_command_has_found_corruption(run, at, ur
         corrupt.write(whole.read().replace(MARK, bytes(len(MARK)), 1))
     assert run(*finder.split(), location, *at).status == 4
     done = back_up()
-    assert (done.status, FIRST in done.object["reason"], "old backups stay" in done.err) == (0, True, True)
+    assert (done.status, FIRST in done.object["reason"], "old backups stay" in done.err) == (4, True, True)
     assert unusable(run, location) == [1, 2]
     assert back_up().status == 0
     assert verified(run, location) == [(3, "full", 100), (4, "increment", 0)]

@@ -6,7 +6,6 @@ import pytest
 
 from dynafast._ext.keys import item_key
 from dynafast.copies.sources import RowSource
-from dynafast.core.copies.page_reads import _Page
 from dynafast.core.requests import scan
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.scenarios.cluster import ScenarioCluster
@@ -23,7 +22,7 @@ def filled(**options):
     return cluster
 
 
-def read(cluster, monkeypatch, *, prefix=b"", scans_from=None, skipped=None):
+def read(cluster, monkeypatch, *, prefix=b"", scans_from=None, skipped=None, lacks=pytest.fail):
     """Return all rows, and how many requests of each kind they took. It scans from the page *scans_from* on."""
     ops, rows = Counter(), []
 
@@ -37,7 +36,7 @@ def read(cluster, monkeypatch, *, prefix=b"", scans_from=None, skipped=None):
             pages += 1
 
     status = cluster.ok(cluster.sim.running[0], Op.STATUS, None)
-    source = RowSource(status["cluster"], prefix, skipped=skipped)
+    source = RowSource(status["cluster"], prefix, lacks, skipped=skipped)
     with monkeypatch.context() as patched:
         patched.setattr(Program, "sending", lambda _program, request, _address: ops.update([request.op]))
         assert JobProcess(job(), cluster.sim, cluster.sim).wait("test").error is None
@@ -70,12 +69,13 @@ def test_pages_and_scans_yield_the_same_rows_and_share_their_cursors(monkeypatch
 
 
 @pytest.mark.parametrize(("w", "scans"), [(1, True), (2, False)])
-def test_an_export_needs_only_a_majority_whatever_the_write_quorum(monkeypatch, w, scans):
+def test_an_export_needs_only_a_majority_but_is_incomplete_if_that_may_miss_a_write(monkeypatch, w, scans):
     cluster = filled(w=w)
     cluster.take_down(cluster.hosts[2])
-    rows, ops = read(cluster, monkeypatch)
+    gaps = []
+    rows, ops = read(cluster, monkeypatch, lacks=gaps.append)
     assert [row.key for row in rows] == sorted(KEYS)
-    assert bool(ops[Op.SCAN]) is scans
+    assert bool(ops[Op.SCAN]) is bool(gaps) is scans
 
 
 def test_one_of_two_replicas_proves_that_there_is_no_atomic_key(monkeypatch):
@@ -108,13 +108,3 @@ def test_skipping_saves_each_kind_of_key_that_has_its_quorum(monkeypatch, option
     expected = [*KEYS, item] if readable == "ordinary" else [ATOMIC_PREFIX + key for key in (*KEYS[:10], item)]
     assert [row.key for row in rows] == sorted(expected)
     assert skipped == sorted(set(skipped)) != []
-
-
-def test_a_node_that_does_not_tell_its_time_is_scanned(monkeypatch):
-    def without_time(page, relayed):
-        return {name: value for name, value in (yield from response(page, relayed)).items() if name != "time"}
-
-    response, cluster = _Page.response, filled()
-    monkeypatch.setattr(_Page, "response", without_time)
-    rows, ops = read(cluster, monkeypatch)
-    assert ([row.key for row in rows], ops[Op.PAGE]) == (sorted(KEYS), 1)

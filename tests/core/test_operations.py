@@ -29,6 +29,8 @@ ASKS_FOR_OUTSIDE = {
     Op.STATES: [[OUTSIDE]],
     Op.PAGE: [OUTSIDE, None, None, True, None],
     Op.LOCAL_PAGE: [OUTSIDE, None, None, True, None],
+    Op.WIDE_PAGE: [OUTSIDE, None, None, True, None, [[], []]],
+    Op.WIDE_LOCAL_PAGE: [OUTSIDE, None, None, True, None, [[], []]],
     Op.APPLY: [[None, 2, 2, 0], [[OUTSIDE, [], 0, 0, 0]]],
     Op.APPLY_PAGE: [[None, 2, 2, 0], dumps([1, [OUTSIDE, 0, 0, 0]])],
     Op.FENCE: [[None, 2, 2, 0], [[ATOMIC_PREFIX + OUTSIDE, [], 0, 1, 4]]],
@@ -101,6 +103,8 @@ def test_only_these_operations_need_no_admin() -> None:
         "STATES",
         "PAGE",
         "LOCAL_PAGE",
+        "WIDE_PAGE",
+        "WIDE_LOCAL_PAGE",
         "TOP",
         "USAGE",
     }

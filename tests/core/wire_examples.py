@@ -77,6 +77,8 @@ def examples(cluster):
         (Op.SETTLE, [[atomic]]),
         (Op.PAGE, [b"k", None, 2**60, True, [b"k"]]),
         (Op.LOCAL_PAGE, [b"k", None, None, False, None]),
+        (Op.WIDE_PAGE, [b"k", None, None, False, None, [["m4"], []]]),
+        (Op.WIDE_LOCAL_PAGE, [b"k", None, None, False, None, [[], ["m5"]]]),
         (Op.MATCH, [b"k", False, time, [[key, key + b"z", 1, 1]]]),
         (Op.APPLY, [[*writer, True], [row, atomic_row]]),
         (Op.FENCE, [[[0, 0], *writer[1:]], [[ATOMIC_PREFIX + b"key", [], 0, 1, 4]]]),

@@ -113,3 +113,19 @@ def test_the_seats_of_other_regions_do_not_count():
     assert not second.agrees([(0, 0o01), (1, 0o02), (2, 0o14)], 3)
     assert second.agrees([(0, 0o30)], 1)
     assert not second.is_majority(0o17)
+
+
+@pytest.mark.parametrize(("n", "w"), [(2, 2), (3, 2), (3, 3), (5, 3)])
+def test_a_copy_meets_every_handed_write_while_fewer_than_w_hosts_are_silent(n, w):
+    """Host i has seat i, and the two further hosts are fallbacks. A silent fallback has not delivered its hint."""
+    quorums = Quorums(n=n, r=1, w=w)
+    for silent in (hosts for count in range(w) for hosts in combinations(range(n + 2), count)):
+        seats = [1 << host if host < n else 0 for host in silent]
+        present = [host for host in range(n) if host not in silent]
+        writes = [set(reached) for reached in combinations(range(n), w - seats.count(0))]
+        for voters in (hosts for count in range(n + 1) for hosts in combinations(present, count)):
+            meets_all = all(reached.intersection(voters) for reached in writes)
+            assert quorums.meets_handed_writes([(host, 1 << host) for host in voters], seats) is meets_all
+        assert quorums.meets_handed_writes([(host, 1 << host) for host in present], seats)
+        assert not quorums.may_hide_write(len(silent))
+    assert quorums.may_hide_write(w)

@@ -23,7 +23,7 @@ from dynafast.copies.backups.saving import TIMEOUT_S, Saved, save
 from dynafast.copies.backups.series import Backups, SeriesEntry
 from dynafast.copies.driver import run
 from dynafast.copies.pipeline import Meter
-from dynafast.errors import ConfigError
+from dynafast.errors import ConfigError, IncompleteError
 from dynafast.wording import size_text
 
 
@@ -65,7 +65,8 @@ def backup(
     DIR is a directory, or s3://BUCKET/PREFIX.
 
     The first is full. If all nodes run with --feed, later ones save only what has changed, deletions included. The
-    cluster keeps serving. An interrupted run leaves the earlier backups as they were.
+    cluster keeps serving. An interrupted run leaves the earlier backups as they were. A backup that may lack
+    acknowledged writes is kept, and the exit status is 4.
 
     --list, --verify and --prune need no cluster.
     """
@@ -89,26 +90,27 @@ def backup(
             def back_up() -> None:
                 covered = covered_prefix(client, os.fsencode(prefix))
                 with reporting() as report:
-                    job = save(
-                        backups,
-                        covered,
-                        full=full,
-                        local=local,
-                        timeout_s=timeout,
-                        rate=rate,
-                        progress=report,
-                        warn=warn,
-                    )
+                    job = save(backups, covered, full=full, local=local, timeout_s=timeout, rate=rate, progress=report)
                     saved = run(job, source=client)
                 _print_saved(saved, as_json=as_json)
-                if keep is not None and (pruned := _prune(backups, keep, lazy=every is not None, postponed=warn)):
-                    click.echo(_pruned_text(backups, pruned), err=as_json)
+                failures = [saved.failure] if saved.failure else []
+                try:
+                    if keep is not None and (pruned := _prune(backups, keep, lazy=every is not None, scheduled=True)):
+                        click.echo(_pruned_text(backups, pruned), err=as_json)
+                except BackupError as error:
+                    failures.append(str(error))
+                if failures:
+                    raise IncompleteError("; ".join(failures))
 
-            back_up() if every is None else _repeat(back_up, every, client._core.token)
+            try:
+                back_up() if every is None else _repeat(back_up, every, client._core.token)
+            except IncompleteError:
+                click.get_current_context().meta[JSON] = False  # there is one object, which is that of the backup
+                raise
 
 
 def _print_saved(saved: Saved, *, as_json: bool) -> None:
-    summary, size, reason = saved
+    summary, size, reason, _ = saved
     counts = f"{count_text(summary.keys, 'key')}, {count_text(summary.deletions, 'deletion')}, {size_text(size)}"
     text = f"backup {summary.number}: {_kind(summary)}, {counts}" + (f" (full because {reason})" if reason else "")
     if summary.lag_ms is not None:
@@ -116,9 +118,9 @@ def _print_saved(saved: Saved, *, as_json: bool) -> None:
     print_result({**_fields(summary), "bytes": size, "reason": reason}, text, as_json=as_json)
 
 
-def _prune(backups: Backups, keep: int, *, lazy: bool = False, postponed: Callable[[str], None] | None = None) -> int:
+def _prune(backups: Backups, keep: int, *, lazy: bool = False, scheduled: bool = False) -> int:
     with reporting() as report:
-        return prune(backups, keep, lazy=lazy, postponed=postponed, progress=report)
+        return prune(backups, keep, lazy=lazy, scheduled=scheduled, progress=report)
 
 
 def _repeat(back_up: Callable[[], None], interval_s: int, token: Token) -> None:
@@ -146,6 +148,10 @@ def _list(backups: Backups, *, verify: bool, as_json: bool) -> None:
         total = sum(entry.summary.keys + entry.summary.deletions for entry in entries if entry.summary)
         entries = backups.entries(Meter("verify", report, total)) if verify else entries
     problems = list(dict.fromkeys(filter(None, [backups.problem, *(entry.problem for entry in entries)])))
+    newest = entries[-1].summary
+    is_incomplete = newest is not None and newest.pending_hints
+    if is_incomplete:
+        problems.append(f"the newest backup, {entries[-1].number}, is incomplete: it may lack acknowledged writes")
     if as_json:
         listed = [
             {"number": entry.number}
@@ -162,17 +168,17 @@ def _list(backups: Backups, *, verify: bool, as_json: bool) -> None:
         remedy = ". Make a new backup now, since the newest one cannot be restored"
         if not entries[-1].problem:
             remedy = ". The next backup writes a new index" * bool(backups.problem)
+            remedy = ". Make another once all nodes are up" if is_incomplete else remedy
         raise BackupError("; ".join(problems) + remedy)
 
 
 def _row(entry: SeriesEntry, sound: str) -> list[object]:
-    summary, state = entry.summary, "unusable" if entry.problem else sound
+    summary = entry.summary
     if summary is None:
-        return [entry.number, None, None, None, None, None, state]
+        return [entry.number, None, None, None, None, None, "unusable"]
+    state = "unusable" if entry.problem else "incomplete" if summary.pending_hints else sound
     time = f"{datetime.fromtimestamp(summary.data_ms / 1000, UTC):%Y-%m-%d %H:%M:%S}"
     state += "" if summary.lag_ms is None else f", standby lag {summary.lag_ms / 1000:,.0f} s"
-    if summary.pending_hints:
-        state += ", may lack hinted writes"
     if summary.region is not None:
         state += f", ordinary keys of {summary.region}"
     return [entry.number, _kind(summary), time, summary.keys, summary.deletions, size_text(entry.size), state]

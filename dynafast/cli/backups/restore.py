@@ -15,6 +15,7 @@ from dynafast.cli.output import count_text, reporting, warn
 from dynafast.copies.backups import restoring
 from dynafast.copies.backups.saving import TIMEOUT_S
 from dynafast.copies.driver import run
+from dynafast.copies.formats.doubts import Doubt
 
 
 @click.command()
@@ -25,6 +26,13 @@ from dynafast.copies.driver import run
 @click.option("--as", "name", metavar="NEW", callback=check_table_name, help="With --table: give it this name.")
 @click.option("--overwrite", is_flag=True, help="Allow a cluster with data: replace the keys and tables of the backup.")
 @click.option("--exact", is_flag=True, help="As --overwrite, and delete all keys and tables that the backup lacks.")
+@click.option(
+    "--accept",
+    "accepted",
+    type=click.Choice([doubt.value for doubt in restoring.DOUBTS]),
+    multiple=True,
+    help="Restore despite this doubt, which an error has named. It may be repeated.",
+)
 @rate_option
 @json_option
 @node_options(timeout_s=TIMEOUT_S)
@@ -37,6 +45,7 @@ def restore(
     name: str | None,
     overwrite: bool,
     exact: bool,
+    accepted: tuple[str, ...],
     rate: int | None,
     as_json: bool,
     at: tuple[str, ...],
@@ -54,8 +63,9 @@ def restore(
     if table is not None and prefix:
         raise click.UsageError("--table cannot be combined with --prefix")
     with open_client(at, timeout) as client, needing(TABLE_PACKAGES), reporting() as progress:
+        doubts = frozenset(map(Doubt, accepted))
         request = restoring.Request(
-            number, os.fsencode(prefix), table, name, overwrite, exact, rate, timeout, progress, warn
+            number, os.fsencode(prefix), table, name, overwrite, exact, rate, timeout, progress, warn, doubts
         )
         result = run(restoring.restore(backups, request), target=client)
     counts = {"written": result.written, "deleted": result.deleted, "expired": result.expired}

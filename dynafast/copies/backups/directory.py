@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO
 
 from dynafast.copies.backups.files import FAMILY, INDEX, number_of
+from dynafast.copies.backups.mounts import check_mounted, remember_mounts
 from dynafast.files import private
 
 LOCK, PARTIAL = "lock", ".partial"
@@ -72,7 +73,10 @@ class Directory:
         (self._path / name).unlink()
 
     def create(self) -> None:
-        """See `Repository.create`."""
+        """See `Repository.create`. It begins no series in the place of a volume that is not mounted."""
+        if not (self._path.is_dir() and any(map(number_of, self.sizes()))):
+            check_mounted(self._path)
+        remember_mounts(self._path)
         if not self._path.exists():
             self._path.mkdir(0o700, parents=True, exist_ok=True)
             sync_directory(self._path.parent)

@@ -14,7 +14,9 @@ from dynafast.client.results import Version
 from dynafast.copies.backups.repository import UnusableError, WrongDirectoryError
 from dynafast.copies.blocks import read_block, write_block
 from dynafast.copies.states import State
+from dynafast.limits import KEY_MAX
 from dynafast.protocol import is_label
+from dynafast.standby import CURSOR_MAX
 
 FAMILY = b"dynafast backup "
 FORMAT = 2
@@ -24,6 +26,7 @@ MARKER = ".unusable"
 NUMBER_MAX = 99_999_999
 TIME_MAX_MS = 1 << 47  # beyond the year 6000
 PAGE_COUNT, PAGE_SIZE = 65_536, 2 * 1024 * 1024  # at most, unless a page has only one state
+ID_SIZE = 16
 _NAME = re.compile(r"([0-9]{8})\.backup")
 _OFFSET = struct.Struct(">Q")  # of the summary
 
@@ -41,7 +44,7 @@ class Summary(NamedTuple):
         cursor: where the change feed continues; None: the cluster had no feed.
         keys, deletions: how many of its states have values, and how many have none.
         lag_ms: how far the cluster was behind its source then; None: it was no standby.
-        pending_hints: whether it may lack writes that were waiting as hints.
+        pending_hints: whether it is incomplete: it may lack writes that were acknowledged before it began.
         region: it has only the ordinary keys, as this region had them; None: it is of the whole cluster.
     """
 
@@ -159,9 +162,16 @@ def _summary(fields: Any) -> Summary | None:
         case Summary(
             int(), bytes(), None | bytes(), str(), bytes(), int(), None | bytes(), int(), int(), None | int()
         ) as found if re.fullmatch("[0-9a-f]{1,64}", found.cluster) and min(found.keys, found.deletions) >= 0:
-            if 0 <= found.data_ms <= found.time_ms < TIME_MAX_MS and (found.region is None or is_label(found.region)):
+            has_time = 0 <= found.data_ms <= found.time_ms < TIME_MAX_MS
+            if has_time and _is_small(found) and (found.region is None or is_label(found.region)):
                 return found._replace(pending_hints=bool(found.pending_hints))
     return None
+
+
+def _is_small(summary: Summary) -> bool:
+    """Whether a summary is within its limits. Commands keep those of all backups in memory."""
+    has_ids = max(len(summary.id), len(summary.parent or b"")) <= ID_SIZE
+    return has_ids and len(summary.prefix) <= KEY_MAX and len(summary.cursor or b"") <= CURSOR_MAX
 
 
 def _states(block: Any) -> Iterator[State]:

@@ -1,7 +1,6 @@
 """Deletes old backups. The oldest one that stays is merged into a full one first, so nothing needs the others."""
 
-from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from dynafast._ext.clock import from_ms
 from dynafast.copies.backups.files import Writer, file_name
@@ -17,17 +16,22 @@ def prune(
     *,
     lazy: bool = False,
     progress: OnProgress | None = None,
-    postponed: Callable[[str], object] | None = None,
+    scheduled: bool = False,
 ) -> int:
     """Keep only the newest backups, and return how many were deleted. Raises BackupError.
 
     With *lazy*, a merge waits until there are twice as many, since it rewrites all data.
 
-    Nothing is deleted while the oldest backup to keep is unusable. If the newest one does not depend on that, later
-    runs will get past it. Then *postponed*, if given, is called with a warning, and no error is raised.
+    Nothing is deleted while the oldest backup to keep is unusable. A prune that is *scheduled* after each run
+    believes the markers, so that it does not find the same corruption every time.
+
+    The newest complete backup is never deleted, since incomplete ones cannot take its place.
     """
     with backups.writing(create=False), ExitStack() as locks:
         first = max(backups.first, backups.last - keep + 1)
+        complete = _newest_complete(backups)
+        if complete is not None and complete < first:
+            raise BackupError(f"nothing was pruned, since backup {complete} is the last complete one: make another")
         old = [number for number in backups.sizes() if number < first]
         if not old and first == backups.first:
             return 0
@@ -35,17 +39,16 @@ def prune(
             summary = backups.summary(first)
             if lazy and summary.parent is not None and first - backups.first < keep:
                 return 0
-            if postponed is not None:
-                backups.unmarked_chain(first)  # a schedule need not find the same corruption at every run
+            if scheduled:
+                backups.unmarked_chain(first)
             if summary.parent is None:
                 backups.verify(first, Meter("verify", progress, summary.keys + summary.deletions))
                 locks.enter_context(backups.without_readers())
             else:
                 _merge(backups, first, locks, progress)
         except UnusableError as error:
-            if postponed is not None and _has_recovered(backups, first):
-                postponed(f"old backups stay until the oldest one to keep can be restored: {error}")
-                return 0
+            if scheduled and _has_recovered(backups, first):
+                raise BackupError(f"old backups stay until the oldest one to keep can be restored: {error}") from error
             remedy = "keep fewer, so that the oldest to keep is one that dynafast backup --verify accepts"
             raise BackupError(f"nothing was pruned, since {error}: {remedy}") from error
         except BackupError as error:
@@ -54,6 +57,14 @@ def prune(
         for number in old:
             backups.delete(number)
     return len(old)
+
+
+def _newest_complete(backups: Backups) -> int | None:
+    for number in reversed(backups.sizes()):
+        with suppress(UnusableError):
+            if number >= backups.first and not backups.summary(number).pending_hints:
+                return number
+    return None
 
 
 def _has_recovered(backups: Backups, unusable: int) -> bool:

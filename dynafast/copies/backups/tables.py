@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from dynafast.copies.backups.repository import BackupError
-from dynafast.copies.formats.doubts import Doubt, Doubts
+from dynafast.copies.formats.doubts import Doubts
 from dynafast.copies.formats.rows import name_list
 from dynafast.copies.jobs import Job
 from dynafast.copies.operations import new_context, perform
@@ -58,12 +58,12 @@ class Tables:
                     )
                 self._surplus.append(name)
 
-    def restore(self, meter: Meter, warn: Callable[[str], object]) -> Job[list[TableOutcome]]:
+    def restore(self, meter: Meter, doubts: Doubts) -> Job[list[TableOutcome]]:
         """Give each table its saved definition and exactly its saved items, and delete the surplus tables."""
         for name in self._orphans:
-            warn(f"the table {name!r} is left out, since it was created or deleted while the backup was made")
+            doubts.mention(f"the table {name!r} is not restored, since it did not exist throughout the backup")
         context, remedy = (yield from new_context()), "Run the restore again with --overwrite"
-        loader = Loader(context, meter, Doubts([Doubt.DIFFERENCES], warn), remedy, removes=True, exact=self._exact)
+        loader = Loader(context, meter, doubts, remedy, removes=True, exact=self._exact)
         outcomes = yield from loader.load_saved(self._saved, self._names, Mode.RESET, _check_defined)
         for name in self._surplus:
             try:

@@ -31,6 +31,7 @@ GC_PAUSE_NS = 5_000_000_000  # how long GC pauses after such records: long enoug
 RECORDS = frozenset({Op.MERGE, Op.HINT, Op.READ, Op.STREAM})
 # Requests for which a client waits. They follow progress only if no other replica can take the peer's place.
 AWAITED = frozenset({Op.LIST, Op.SAME_ROOTS, Op.PAGE, Op.LOCAL_PAGE, Op.MATCH, Op.CONFIRM, Op.SETTLE, Op.LOAD})
+AWAITED |= {Op.WIDE_PAGE, Op.WIDE_LOCAL_PAGE}
 # Requests whose timeout is fixed, because a late response is useless: permits lapse, and clients or operators wait.
 FIXED = frozenset({Op.PERMIT, Op.LEAVE, Op.STAY, Op.REMOVE, Op.WEIGHT, Op.UPGRADE, Op.STANDBY})
 FIXED |= {Op.PUBLISH, Op.GOODBYE, Op.SUBSCRIPTIONS, Op.SCRIPTS}

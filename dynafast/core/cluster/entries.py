@@ -20,6 +20,10 @@ from dynafast.protocol import GONE, Status
 
 INCARNATION_SIZE = 8
 
+# The generation of a node that was removed although it may have had the only copy of some records. No start reaches
+# it, so such a removal wins over any other, also at the nodes of release 0.5.0, which would drop a field of its own.
+LOSS_GENERATION = 2**62
+
 Digest = tuple[int, int]  # generation, version
 
 
@@ -95,7 +99,7 @@ class Entry:
     Attributes:
         id: 8 bytes.
         address: where the node takes connections, ``HOST:PORT``.
-        generation: grows with every start of the node.
+        generation: grows with every start of the node. See also `LOSS_GENERATION`.
         version: counts the changes of the entry since that start.
         seats: the seats that the node serves or has given away, as `dynafast.core.cluster.seats.pack` writes them.
         incarnation: 8 random bytes, drawn at every start.
@@ -221,11 +225,13 @@ class Membership:
         entries: by node id.
         hash: the XOR of the hashes of all entries. Nodes with the same one have nothing to tell each other.
         removed_hash: the same for the entries of removed nodes alone.
+        losses: how many of those have the `LOSS_GENERATION`.
     """
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.entries: dict[bytes, Entry] = {}
         self.hash = self.removed_hash = 0
+        self.losses = 0
         self.merge(entries)
 
     def merge(self, entries: Iterable[Entry]) -> list[Entry]:
@@ -241,8 +247,10 @@ class Membership:
                 self.entries[entry.id] = entry
                 news.append(entry)
                 self._toggle(entry)
+                self.losses += entry.generation == LOSS_GENERATION
                 if known is not None:
                     self._toggle(known)
+                    self.losses -= known.generation == LOSS_GENERATION
         return news
 
     def _toggle(self, entry: Entry) -> None:

@@ -50,7 +50,7 @@ RESPONSE_MS = 2000
 
 State = list[object]  # as STATES returns it
 Votes = dict[int, int]  # host -> the seats that it has stated, as bits
-IsQuorum = Callable[[Iterable[tuple[int, int]], int], bool]  # a method of `Quorums`
+IsQuorum = Callable[[Iterable[tuple[int, int]], int, int], bool]  # takes votes, a number of hosts, and the partition
 
 
 @dataclass(slots=True)
@@ -58,7 +58,7 @@ class _ReadKey:
     """One key of a read.
 
     Attributes:
-        key: the object key.
+        key, partition: the object key, and where it lies.
         holders, hosts: the nodes that serve it, and the number of their hosts.
         own: this node's record.
         merged: that, merged with those of the others.
@@ -67,6 +67,7 @@ class _ReadKey:
     """
 
     key: bytes
+    partition: int
     holders: tuple[Peer, ...]
     hosts: int
     own: Record
@@ -106,9 +107,11 @@ class FeedReads(RequestHandler):
 
         def reply(states: list[State | None]) -> None:
             self._count -= 1
-            connection.reply(id, {"node": self.cluster.own.id, "states": states})
+            losses = self.cluster.membership.losses
+            connection.reply(id, {"node": self.cluster.own.id, "states": states, "losses": losses})
 
-        self.read(request.keys, self.cluster.view, self.cluster.view.quorums.agrees, reply)
+        view = self.cluster.view
+        self.read(request.keys, view, lambda votes, hosts, _partition: view.quorums.agrees(votes, hosts), reply)
 
     def read(
         self, keys: list[bytes], view: View, is_heard: IsQuorum, done: Callable[[list[State | None]], None]
@@ -243,7 +246,7 @@ class _Read:
             key = object_key(self._handler.runner.requests.position(name), name)
             partition = cluster.partition_of(key)
             holders = self._view.holders[partition]
-            one = _ReadKey(key, holders, count_hosts(holders), ABSENT, ABSENT)
+            one = _ReadKey(key, partition, holders, count_hosts(holders), ABSENT, ABSENT)
             self._keys.append(one)
             with suppress(StoreError):  # the other seats may be enough
                 one.own = one.merged = self._own_record(key)
@@ -333,7 +336,7 @@ class _Read:
         return self._view.quorums.agrees(votes.items(), one.hosts)
 
     def _is_heard(self, one: _ReadKey) -> bool:
-        return self._are_heard(one.heard.items(), one.hosts)
+        return self._are_heard(one.heard.items(), one.hosts, one.partition)
 
     def _vote(self, votes: Votes, peer: Peer, seats: int) -> None:
         votes[peer.host] = votes.get(peer.host, 0) | seats & self._view.scope

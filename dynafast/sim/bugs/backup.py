@@ -3,13 +3,17 @@
 from collections.abc import Generator
 from typing import Any
 
-from dynafast.copies import mirror, sink, sorting
+from dynafast.copies import lanes, mirror, sink, sorting
 from dynafast.copies.backups import merging, pruning, restoring, saving
 from dynafast.copies.backups.files import Summary
 from dynafast.copies.backups.series import Backups
+from dynafast.copies.handoff import Coverage
 from dynafast.copies.sources import StateSource
 from dynafast.core.copies import apply_state
 from dynafast.core.copies.apply import Applier
+from dynafast.core.copies.page_reads import _Page
+from dynafast.core.membership import member_changes
+from dynafast.errors import RefusedError
 from dynafast.sim.bugs.feed import REPORT_W, page_from
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
 
@@ -41,6 +45,28 @@ def _assume_feed(begin: Function, call: object, **named: Any) -> Generator[Any, 
     return summary, {"feed": {}} | status
 
 
+def _without_absent_hosts(await_hints: Function, run: mirror.Mirror) -> Generator[Any, Any, None]:
+    yield from await_hints(run)
+
+
+def _count_all(_makes_up: Function, page: _Page, votes: Any, partition: int) -> bool:
+    entries = page.handler.cluster.membership.entries
+    seats = {entries[peer.id].host: seats for peer, seats in page.view.seats(partition)}
+    return page.view.quorums.meets_handed_writes(list(votes), [seats.get(host, 0) for host in page.silent])
+
+
+def _always_a_loss(grant: Function, changes: Any, asker: bytes, kind: str, subject: bytes) -> None:
+    if kind == "replace":
+        raise RefusedError("it may have the only copy", code="would-lose")
+    grant(changes, asker, kind, subject)
+
+
+def _ignoring_losses(next_pages: Function, changes: Any, call: object) -> object:
+    changes.check_losses = nothing
+    return next_pages(changes, call)
+
+
+last_copy = showing("mirror-keeps-last-copy")
 bug = showing("restored-state", "standby-equals-source")
 harm = showing("restored-state", "standby-equals-source", "story")
 BUGS = {
@@ -50,11 +76,31 @@ BUGS = {
     "increment-over-a-gap": bug("backup-after-a-gap", around(saving, "_write", _always_an_increment)),
     "increment-caught-up-at-w": bug("increment-beside-a-stale-replica", REPORT_W),
     "full-backup-by-r": bug("full-backup-with-a-write-quorum-of-one", page_from(1)),
-    "backup-without-hints": bug("backup-before-a-handoff", instead(saving, "_await_hints", skipped())),
+    "backup-without-hints": bug("backup-before-a-handoff", instead(Coverage, "survey", skipped())),
+    "page-despite-hints": bug(
+        "backup-while-a-fallback-is-down", instead(_Page, "_makes_up_for_hints", lambda *_: True)
+    ),
+    "mirror-despite-hints": showing("failover-loses-nothing")(
+        "failover-while-a-fallback-is-down", around(mirror.Mirror, "_await_hints", _without_absent_hosts)
+    ),
+    "returned-replica-counts": bug("replica-returns-during-a-backup", around(_Page, "_makes_up_for_hints", _count_all)),
+    "incomplete-backup-succeeds": harm("copies-while-a-handoff-is-stuck", instead(Coverage, "note_page", nothing)),
+    "lanes-without-base": bug(
+        "lanes-are-deleted-during-a-copy", instead(lanes, "_bases_of_deleted_lanes", lambda _page: {})
+    ),
     "prune-keeps-older": bug("pruned-chain", during(pruning, "_merge", _OLDER_WINS)),
     # This one lets a run succeed although its backup cannot be restored.
     "increment-on-known-corruption": showing("backups-work")(
         "backup-after-corruption", instead(Backups, "_mark", nothing)
+    ),
+    # The next bugs let a mirror delete what its source has lost, or stop although nothing is lost.
+    "mirror-ignores-loss": last_copy("source-has-lost-data", instead(mirror.Mirror, "_check_losses", nothing)),
+    "loss-checked-at-the-start": last_copy(
+        "source-loses-data", around(mirror._Changes, "_next_pages", _ignoring_losses)
+    ),
+    "loss-unrecorded": last_copy("source-loses-data", instead(member_changes, "LOSS_GENERATION", 2**61)),
+    "every-removal-is-a-loss": showing("standby-catches-up")(
+        "source-removes-a-node-without-loss", around(member_changes.MemberChanges, "_grant", _always_a_loss)
     ),
     # This one raises the error counts of a healthy cluster.
     "backup-assumes-feed": showing("healthy-serves")("backups-without-a-feed", around(saving, "_begin", _assume_feed)),

@@ -6,11 +6,13 @@ Those with a `Vault` or a `Pair` run the shipped restore and promotion on simula
 from collections.abc import Callable
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 from dynafast.copies import promotion
-from dynafast.copies.jobs import Job
+from dynafast.copies.jobs import Job, sleep
 from dynafast.copies.operations import new_context, perform
 from dynafast.copies.pipeline import Meter
+from dynafast.copies.sources import StateSource
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.items import locks, queries, storage
@@ -27,6 +29,7 @@ from dynafast.sim.dynamodb.scenarios import BOTH, Script, _Running
 from dynafast.sim.dynamodb.workload import TABLE
 from dynafast.sim.run import Simulation
 from dynafast.sim.scenarios.backup import Vault
+from dynafast.sim.scenarios.cluster import shaped
 from dynafast.sim.scenarios.standby import Pair
 from dynafast.sim.workloads.programs import JobProcess
 from dynafast.sim.workloads.standby import second_cluster
@@ -220,6 +223,33 @@ def backup_meets_a_new_table(vault: Vault) -> None:
     warnings: list[str] = []
     vault.expect(not vault.restore(warn=warnings.append).tables, "no table is restored")
     vault.expect(TABLE in " ".join(warnings), f"a warning names the table: {warnings}")
+
+
+def _back_up_around(vault: Vault, request: Callable[[Context], Operation[Any]]) -> None:
+    """Make a backup, whose scan has passed the catalog when a request is served."""
+    read = StateSource.read
+    scanned: list[StateSource] = []
+
+    def pausing(source: StateSource) -> Job[Any]:
+        if (page := (yield from read(source))) is None:
+            scanned.append(source)
+            yield from sleep(20)
+        return page
+
+    with patch.object(StateSource, "read", pausing):
+        process = vault.operator.start_backup()
+        vault.until(lambda: scanned, "the backup has read the catalog")
+        _do(vault.source, request)
+        process.wait("backups-work")
+
+
+@shaped(feed=None)
+def tables_change_during_backups(vault: Vault) -> None:
+    """A table is created during one backup, and deleted during the next. Only the first restores it."""
+    _back_up_around(vault, workload.create_table)
+    _back_up_around(vault, lambda context: tables.delete_table(context, {"TableName": TABLE}))
+    vault.expect(not vault.restore().tables, "the deleted table, which may lack items, is not restored")
+    vault.expect(vault.restore(to=1, overwrite=True).tables, "the new table is restored")
 
 
 def promotion_without_a_feed(pair: Pair) -> None:

@@ -11,10 +11,10 @@ from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import ApplyCalls
 from dynafast.client.results import Version
 from dynafast.copies import mirror
-from dynafast.copies.backups import saving
 from dynafast.copies.backups.files import Writer, file_name
 from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.series import Backups
+from dynafast.copies.handoff import Coverage
 from dynafast.copies.pipeline import Meter, Pages, copy, paged
 from dynafast.copies.sink import ClusterSink
 from dynafast.copies.states import State
@@ -118,7 +118,7 @@ def full_backup_with_a_write_quorum_of_one(vault: Vault) -> None:
         for number in range(4):
             vault.put(host, b"%s-%d" % (host.name.encode(), number), b"value")
     vault.fill_disks()
-    with patch.object(saving, "_await_hints", skipped()):  # or the replicas would be equal before the scan
+    with patch.object(Coverage, "survey", skipped()):  # or the replicas would be equal before the scan
         vault.backup()
     vault.restore()
 

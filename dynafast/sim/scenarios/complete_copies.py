@@ -1,4 +1,4 @@
-"""Scenarios in which a copy could report success, and yet have deleted values or be impossible to restore."""
+"""Scenarios in which a copy could report success, and yet lack writes, have deleted values or be unusable."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -6,17 +6,24 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from dynafast.client.counters.layout import BASE, Series
+from dynafast.client.feed.logs import LogReaders
+from dynafast.client.feed.scan import Scan
 from dynafast.copies import mirror
 from dynafast.copies.backups.files import MAGIC, file_name
-from dynafast.copies.jobs import Job, of_source
+from dynafast.copies.handoff import Coverage
+from dynafast.copies.jobs import Job, of_source, sleep
 from dynafast.copies.listing import sweep
+from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.hinted_handoff import HintedHandoff
+from dynafast.core.repair.responses import ABSENT
 from dynafast.protocol import Op
+from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
-from dynafast.sim.scenarios.cluster import KEY, shaped
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, shaped
 from dynafast.sim.scenarios.standby import Pair, stalled
-from dynafast.sim.workloads.standby import MirrorProcess, mirror_once
+from dynafast.sim.workloads.standby import MirrorProcess, mirror_once, outlive_harmless_gap, outlive_loss
 
 
 def _recopy(pair: Pair, write: Callable[[], Job[object]]) -> None:
@@ -84,31 +91,136 @@ def backup_before_a_handoff(vault: Vault) -> None:
 
 @shaped(nodes=5)
 def copies_while_a_handoff_is_stuck(vault: Vault) -> None:
-    """Hints are not delivered. A mirror with ``--once`` fails, and each backup says what it may lack until they are."""
-    warnings: list[str] = []
+    """Hints are not delivered. A mirror with ``--once`` fails, and each backup is incomplete until they are."""
     with _hinted_delete(vault):
         for _ in range(2):
-            vault.expect(vault.backup(warn=warnings.append).summary.pending_hints, "the backup records the hints")
+            vault.expect("still waits for" in str(vault.backup().failure), "the backup fails, and names the hints")
         vault.expect("hint" in str(mirror_once(vault.source, vault.target).error), "the mirror fails")
     vault.wait(3)
-    saved = vault.backup(warn=warnings.append)
-    vault.expect(saved.reason is None and not saved.summary.pending_hints, "an increment completes the chain")
-    vault.expect(len(warnings) == 2, f"only the first two runs warn: {warnings}")
+    vault.expect(vault.backup().failure is None, "the next backup is complete")
+    vault.mirror()
     vault.promote()
-    vault.restore()
+    vault.restore(exact=True)
     vault.compare()
 
 
-@shaped(nodes=5)
+def _write_beside_a_fallback(pair: Pair) -> None:
+    """Take all replicas of the key but the last down, and write it. Only the fallback keeps a hint, for the first."""
+    first, second, last = pair.holders(KEY)
+    pair.take_down(first, second)
+    pair.put(last, KEY, b"paid")
+    replica = last.node.cluster.replica
+    replica.hints.end(second.id, pair.stored(KEY), (replica.read(pair.stored(KEY)) or ABSENT).digest())
+
+
+@contextmanager
+def write_at_one_replica(pair: Pair) -> Iterator[None]:
+    """Within the block, one replica and a fallback that is down have a write. The others lack it, and lead reads."""
+    *away, _ = pair.holders(KEY)
+    [fallback] = pair.others(KEY)
+    _write_beside_a_fallback(pair)
+    with patch.object(AntiEntropy, "_compare", nothing), patch.object(Scan, "address", lambda *_: away[0].address):
+        fallback.kill()
+        pair.start(*away)
+        pair.wait(NOTICED_S)
+        pair.expect(not any(pair.stores(host, KEY) for host in away), "only one replica has the write")
+        yield
+
+
+@shaped(nodes=4)
 def backup_while_a_fallback_is_down(vault: Vault) -> None:
-    """A node that may have hints is down. A full backup does not wait for it, and names it in a warning."""
-    warnings: list[str] = []
-    vault.take_down(down := vault.hosts[4])
-    vault.fill(20)
-    began = vault.world.now
-    vault.backup(warn=warnings.append)
-    vault.expect(vault.world.now < began + 8 * SECOND, "hints for a node that is down hold up nothing")
-    vault.expect(f"since {down.name} cannot be asked" in " ".join(warnings), f"the run warns: {warnings}")
+    """A write is on one replica, and on a fallback that is down. A full backup has it, and does not wait."""
+    with write_at_one_replica(vault):
+        began = vault.world.now
+        vault.expect(vault.backup().failure is None, "the backup is complete")
+        vault.expect(vault.world.now < began + 8 * SECOND, "a node that is down holds up nothing")
+    vault.restore()
+
+
+@shaped(nodes=4)
+def failover_while_a_fallback_is_down(pair: Pair) -> None:
+    """A write is on one replica, and on a fallback that is down. A first copy with ``--once`` has it."""
+    with write_at_one_replica(pair):
+        pair.expect(mirror_once(pair.source, pair.target).error is None, "the mirror succeeds")
+    pair.has(pair.target, [b"paid"])
+
+
+@shaped(nodes=4)
+def backup_while_both_copies_are_down(vault: Vault) -> None:
+    """Both hosts that have a write are down. The backup is incomplete, and the first one after the outage is not."""
+    vault.backup()
+    last = vault.holders(KEY)[-1]
+    with write_at_one_replica(vault):
+        vault.take_down(last)
+        process = vault.operator.start_backup(full=True).wait("backups-work")
+        vault.expect(process.error or process.result.failure, "the backup fails")
+    vault.heal()
+    vault.backup()
+    vault.restore()
+
+
+@shaped(nodes=4)
+def replica_returns_during_a_backup(vault: Vault) -> None:
+    """A replica returns once a backup has begun, and lacks a write until it gets its hint. Its vote does not count."""
+    first, second, _ = vault.holders(KEY)
+    survey = Coverage.survey
+
+    def before_a_return(coverage: Coverage) -> Job[object]:
+        absent = yield from survey(coverage)
+        first.start()
+        yield from sleep(NOTICED_S)
+        return absent
+
+    _write_beside_a_fallback(vault)
+    with (
+        patch.object(AntiEntropy, "_compare", nothing),
+        stalled(HintedHandoff, "_continue"),
+        patch.object(Coverage, "survey", before_a_return),
+    ):
+        second.start()
+        vault.wait(NOTICED_S)
+        vault.expect(vault.backup().failure is None, "the backup is complete")
+    vault.restore()
+
+
+def lanes_are_deleted_during_a_copy(vault: Vault) -> None:
+    """Copies lag so far behind that they find a counter's lane deleted, but have not got to its base. They add that."""
+    window = Series("views").window_at(0)
+    head = window.series.items.head
+    lane = head + window.new_lane(1, "era.0", 1).name
+    take = LogReaders._take_poll
+
+    def before_the_base(readers: LogReaders, id: bytes, log: Any, reader: Any, response: dict[str, Any]) -> None:
+        tags = dict(zip(response["keys"], response["tags"], strict=True))
+        tags.pop(window.id + BASE, None)
+        take(readers, id, log, reader, response | {"keys": list(tags), "tags": list(tags.values())})
+
+    seen = vault.put(vault.hosts[0], lane, b"[1,5]")
+    vault.backup()
+    vault.mirror()
+    vault.write(vault.source, b"covers the lane", window.id + BASE)
+    vault.put(vault.hosts[0], lane, None, seen)
+    with patch.object(LogReaders, "_take_poll", before_the_base):
+        vault.backup()
+        vault.mirror()
+    vault.promote()
+    vault.restore(exact=True)
+    vault.compare()
+
+
+def source_loses_data(pair: Pair) -> None:
+    """The source accepts the loss of two nodes while the mirror runs. It stops until the operator confirms."""
+    outlive_loss(pair.source, pair.target, pair.world.random("loss"), keeps_running=True)
+
+
+def source_has_lost_data(pair: Pair) -> None:
+    """The source accepts the loss of two nodes while no mirror runs. The next one does not start."""
+    outlive_loss(pair.source, pair.target, pair.world.random("loss"), keeps_running=False)
+
+
+def source_removes_a_node_without_loss(pair: Pair) -> None:
+    """One node of three is removed, which takes ``--accept-loss``, and the feed has a gap. The mirror continues."""
+    outlive_harmless_gap(pair.source, pair.target, pair.world.random("loss"))
 
 
 def backup_after_corruption(vault: Vault) -> None:

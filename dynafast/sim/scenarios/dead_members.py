@@ -1,6 +1,7 @@
 """Scenarios in which members stay down, up to a whole zone, while the others must continue without them."""
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from functools import partial
 from itertools import count, islice
 from unittest.mock import patch
@@ -8,6 +9,7 @@ from unittest.mock import patch
 from dynafast.client.calls import Call
 from dynafast.copies.mirror import BACKLOG_COUNT
 from dynafast.copies.pipeline import ATTEMPTS_COUNT, Progress
+from dynafast.core.feed.polls import FeedPolls
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.requests.home_handover import Tenure
@@ -100,7 +102,7 @@ def replacement_that_cannot_copy_yet(cluster: ScenarioCluster) -> None:
 @shaped(nodes=6, zones=3)
 def backups_while_a_zone_is_down(vault: Vault) -> None:
     """A zone acknowledges a write by itself, and goes down. Backups continue, and have that write once it is back."""
-    keys, warnings = vault.fill(20), list[str]()
+    keys = vault.fill(20)
     vault.backup()
     replica = vault.holders(KEY)[0]
     zone = _zone_of(vault, replica)
@@ -110,9 +112,9 @@ def backups_while_a_zone_is_down(vault: Vault) -> None:
     vault.unite()
     for value in b"changed", None:
         vault.update(vault.source.running[0], value, keys.pop())
-        summary = vault.backup(warn=warnings.append).summary
-        vault.expect(summary.pending_hints, "the backup admits that it may lack hinted writes")
-        vault.expect(all(host.name in warnings[-1] for host in zone), f"a warning names the hosts: {warnings}")
+        saved = vault.backup()
+        vault.expect(saved.summary.pending_hints, "the backup admits that it may lack hinted writes")
+        vault.expect(all(host.name in saved.failure for host in zone), f"the error names the hosts: {saved.failure}")
         vault.restore(exact=True)
     vault.heal()
     vault.backup()
@@ -124,10 +126,16 @@ def backups_while_a_zone_is_down(vault: Vault) -> None:
 def increment_outlasts_the_loss_of_quorums(vault: Vault) -> None:
     """Two hosts of three are down for longer than the timeout. A full copy would not help, so the increment waits."""
     vault.backup()
-    vault.fill(3)
-    vault.take_down(*vault.hosts[1:])
-    vault.world.after((TIMEOUT_S + NOTICED_S) * SECOND, vault.start, *vault.hosts[1:])
-    vault.expect(vault.backup().reason is None, "the backup is an increment")
+    for has_begun in (False, True):
+        vault.fill(3, prefix=b"%d" % has_begun)
+        process = vault.operator.start_backup()
+        with patch.object(FeedPolls, "_serve", nothing) if has_begun else nullcontext():
+            vault.wait(0.1 * has_begun)
+            vault.take_down(*vault.hosts[1:])
+        vault.world.after((TIMEOUT_S + NOTICED_S) * SECOND, vault.start, *vault.hosts[1:])
+        saved = process.wait("backups-work").result
+        vault.expect(saved and saved.reason is None, "the backup is an increment")
+        vault.settle()
     vault.restore()
 
 

@@ -16,7 +16,7 @@ from dynafast.core.copies import apply
 from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.hinted_handoff import HintedHandoff
-from dynafast.errors import DynafastError
+from dynafast.errors import DynafastError, IncompleteError
 from dynafast.protocol import Op, cursor_parts
 from dynafast.sim.checks import invariants
 from dynafast.sim.checks.copies import state_of
@@ -365,6 +365,7 @@ def failover_from_a_fast_clock(pair: Pair) -> None:
         host.set_clock(86_400_000)
     pair.target.clocks.allow(86_401 * SECOND)
     pair.wait(5)
+    process.mirror._saved_at += 60  # no periodic checkpoint happens to save the horizon
     pair.atomic(pair.source, b"guarded", fence=7)
     token = pair.atomic(pair.source, b"holder", b"lock")[2][1]
     while pair.atomic(pair.target, None, b"lock")[2][0] is None:
@@ -440,9 +441,9 @@ def gap_while_a_replica_is_away(pair: Pair) -> None:
     pair.write(pair.source, b"value", b"other")
     pair.wait(1)
     pair.open_gap()
-    said = " ".join(mirror_once(pair.source, pair.target).said)
-    pair.expect("gap" in said, "the mirror meets a gap")
-    pair.expect("run this again" in said, "the mirror says that deleted keys may remain")
+    process = mirror_once(pair.source, pair.target)
+    pair.expect("gap" in " ".join(process.said), "the mirror meets a gap")
+    pair.expect(isinstance(process.error, IncompleteError), "the mirror fails, since deleted keys may remain")
     away.start()
     pair.target.converge()
     pair.mirror()

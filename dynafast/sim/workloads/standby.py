@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from functools import partial
+from random import Random
 from typing import Any
 
 from dynafast.client.calls import Call
@@ -16,9 +17,10 @@ from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import Period, state_of
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.draw import draw_quorums
+from dynafast.sim.draw import AMPLE, draw_quorums
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
+from dynafast.sim.workloads import outages
 from dynafast.sim.workloads.programs import Begin, JobProcess, Program
 from dynafast.standby import Phase
 
@@ -28,6 +30,7 @@ GENTLE = {"reset", "delay", "clog", "mute", "drop_answers", "partition", "one_wa
 GENTLE |= {"slow", "skew", "slow_flush", "full", "join", "leave", "weight"}
 LIFE_NS = 4 * SECOND  # of a mirror's process, at most
 SWAPPED = 0.7  # share of the runs in which the operator first confuses source and target
+DISASTERS = 0.5  # share of the runs that end with `_outlive_disasters`
 KEY = b"of the standby"  # which no client of the source writes
 
 
@@ -60,8 +63,8 @@ class MirrorProcess(JobProcess):
         said: what it has told the operator.
     """
 
-    def __init__(self, source: Simulation, target: Simulation, *, once: bool = False, sloppy: bool = False) -> None:
-        period = Period(source, sloppy=sloppy)
+    def __init__(self, source: Simulation, target: Simulation, *, once: bool = False) -> None:
+        period = Period(source, sloppy=True)
         self.said: list[str] = []
         self.mirror = Mirror(notify=self._say, timeout_s=TIMEOUT_S, once=once)
 
@@ -78,7 +81,7 @@ class MirrorProcess(JobProcess):
 
 def mirror_once(source: Simulation, target: Simulation) -> MirrorProcess:
     """Run ``dynafast mirror --once`` to its end, as in a planned failover."""
-    return MirrorProcess(source, target, once=True, sloppy=True).wait("standby-catches-up")
+    return MirrorProcess(source, target, once=True).wait("standby-catches-up")
 
 
 def check_equal(
@@ -187,6 +190,82 @@ def _fail_over(source: Simulation, target: Simulation) -> None:
         check_promoted(source, target, warnings)
 
 
+def _check_values(standby: Simulation, keys: list[bytes], value: bytes, invariant: str) -> None:
+    for key in keys:
+        if (found := [one for one, _ in state_of(standby, key, standby.time)[0]]) != [value]:
+            raise ViolationError(invariant, f"the standby has {found} under {key!r}, and not {value!r}")
+
+
+def _copy_beside_stranded_hints(source: Simulation, target: Simulation, rng: Random) -> None:
+    """Make a first copy while hosts with hints are down. With fewer than W, it succeeds. If it does, it has all."""
+    with outages.stranded_hints(source, rng, b"hinted") as outage:
+        error = mirror_once(source, target).error
+    if error is None:
+        _check_values(target, outage.keys, b"hinted", "failover-loses-nothing")
+    elif outage.is_mild:
+        raise ViolationError("standby-catches-up", f"fewer than W hosts are down, but the mirror has failed: {error}")
+
+
+def outlive_harmless_gap(source: Simulation, target: Simulation, rng: Random) -> None:
+    """Remove one node, with a needless ``--accept-loss``, and trim the logs. The mirror needs no operator for that."""
+    _catch_up(source, target)
+    (dead := rng.choice(source.hosts)).kill()
+    source.world.run(source.world.now + outages.NOTICED_NS)
+    outages.remove(source, [dead])
+    source.converge()
+    outages.write_keys(source, b"in a gap")
+    outages.trim_logs(source)
+    _catch_up(source, target)
+    _check_values(target, outages.KEYS, b"in a gap", "standby-equals-source")
+
+
+def outlive_loss(source: Simulation, target: Simulation, rng: Random, *, keeps_running: bool) -> None:
+    """The source loses all nodes but one that was down during the last writes. The standby keeps those writes.
+
+    Once the operator has confirmed the loss, the standby follows the source again.
+    """
+    _catch_up(source, target)
+    outages.write_keys(source, b"old")
+    source.converge()
+    (survivor := rng.choice(source.hosts)).kill()
+    source.world.run(source.world.now + outages.NOTICED_NS)
+    keys = outages.write_keys(source, b"last copy")
+    _catch_up(source, target)
+    process = MirrorProcess(source, target)
+    source.world.run(source.world.now + 2 * SECOND)
+    if not keeps_running:
+        process.kill()
+    lost = [host for host in source.hosts if host is not survivor]
+    for host in lost:
+        host.kill()
+    source.restart(survivor)
+    source.world.run(source.world.now + outages.NOTICED_NS)
+    outages.remove(source, lost)
+    source.converge()
+    if not keeps_running:
+        process = MirrorProcess(source, target)
+    source.world.run(source.world.now + 10 * SECOND)
+    _check_values(target, keys, b"last copy", "mirror-keeps-last-copy")
+    if getattr(process.error, "code", None) != "would-lose" or not _call(target, Call.exchange_role)[0].complete:
+        raise ViolationError("mirror-keeps-last-copy", f"the mirror has not just stopped: {process.said}")
+    _call(source, lambda call: call.put(b"after the loss", b"value"))
+    _call(target, Call.demote)
+    _catch_up(source, target)
+    _catch_up(source, target)
+    check_equal(source, target, source.time)
+
+
+def _outlive_disasters(first: Simulation, rng: Random) -> None:
+    """Let a second source suffer what the checks of the first one's clients would not allow."""
+    shape = {"partitions": rng.choice([4, 8]), "replicas": 3, "r": 2, "w": 2, "regions": 0, "weights": {}}
+    source = second_cluster(first, "doomed", nodes=rng.choice([4, 5]), feed=AMPLE, **shape)
+    target = second_cluster(first, "heir", nodes=1, **shape)
+    source.converge()
+    _copy_beside_stranded_hints(source, target, rng)
+    outlive_harmless_gap(source, target, rng)
+    outlive_loss(source, target, rng, keeps_running=rng.random() < 0.5)
+
+
 def run(source: Simulation) -> Phases:
     """Let mirrors follow the source while faults strike both clusters. Most are killed, but some outlive the next."""
     world, rng = source.world, source.world.random("mirror")
@@ -220,5 +299,7 @@ def run(source: Simulation) -> Phases:
     target.converge()
     check_lasting(source, target, "standby-equals-source")
     _fail_over(source, target)
+    if (rng := world.random("disasters")).random() < DISASTERS:
+        _outlive_disasters(source, rng)
     source.outcomes["mirror change"] = sum(process.mirror.count for process in processes)
     source.outcomes["mirror gap"] = sum("gap" in text for process in processes for text in process.said)

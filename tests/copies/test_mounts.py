@@ -1,0 +1,61 @@
+"""No series of backups begins in an empty mount point, and every other new directory is fine."""
+
+import shutil
+
+import pytest
+
+from dynafast.copies.backups import mounts
+from dynafast.copies.backups.locations import backups_at
+from dynafast.errors import BackupError
+
+
+@pytest.fixture
+def volume(tmp_path, monkeypatch):
+    """A directory that is a mount point while `mount` has listed it."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.setattr(mounts, "CONFIGURED", tmp_path / "fstab")
+    monkeypatch.setattr(mounts, "MOUNTED", tmp_path / "mounts")
+    (path := tmp_path.resolve() / "the nas").mkdir()
+    return path
+
+
+def list_in(table, volume):
+    escaped = str(volume).replace(" ", "\\040")
+    table.write_text(f"# volumes\n\nnas:/backups {escaped} nfs defaults 0 0\n")
+
+
+def begin(directory):
+    with backups_at(directory).writing(create=True):
+        (directory / "00000001.backup").touch()
+
+
+@pytest.mark.parametrize("is_configured", [False, True])
+def test_a_new_process_writes_nothing_while_the_volume_is_away(volume, is_configured):
+    list_in(mounts.MOUNTED, volume)
+    if is_configured:
+        list_in(mounts.CONFIGURED, volume)
+    else:
+        begin(volume / "shop")
+        shutil.rmtree(volume / "shop")
+    mounts.MOUNTED.unlink()
+    for directory in (volume, volume / "shop", volume / "2027" / "01"):
+        with pytest.raises(BackupError, match=r"no volume is mounted at .*the nas\. Mount it"):
+            begin(directory)
+    assert not any(volume.iterdir())
+    list_in(mounts.MOUNTED, volume)
+    begin(volume / "shop")
+
+
+def test_a_series_may_start_over_on_a_mounted_volume_or_beside_one_that_is_away(volume):
+    list_in(mounts.MOUNTED, volume)
+    for directory in (volume / "shop", volume.with_name("local")):
+        begin(directory)
+        shutil.rmtree(directory)
+        begin(directory)
+        mounts.MOUNTED.write_text("")
+
+
+def test_a_user_without_a_home_can_back_up(volume, tmp_path):
+    (tmp_path / "state").touch()
+    list_in(mounts.MOUNTED, volume)
+    begin(volume / "shop")
