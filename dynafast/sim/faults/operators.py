@@ -40,6 +40,7 @@ class OperatorRequest(Owner):
         self._done: Done | None = done
         self._reader = FrameReader()
         self._message = frame([int(op), 1, *fields])
+        sim.has_accepted_loss |= op is Op.REMOVE and fields[1]
         sim.network.connect(self, at.name, at.listening, self._connected)
         sim.world.after(RESPONSE_NS, self._end, None)
 

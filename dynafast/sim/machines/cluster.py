@@ -95,6 +95,7 @@ class SimulatedCluster:
         self.slowed_ns = -1  # requests sent up to this time may be answered late, since a machine was slow
         self.changing: list[Host] = []  # machines whose membership an operator is changing
         self.procedures: list[Iterator[int]] = []  # series of such changes that an operator has yet to finish
+        self.has_accepted_loss = False  # whether an operator has asked for a removal with --accept-loss
         self.corrupt_keys: set[bytes] = set()  # keys of records that were corrupted on some disk
         self.faulty = False  # whether faults may strike
         self.is_lull = False  # whether clients and faults pause

@@ -128,6 +128,12 @@ def _catch_up(source: Simulation, target: Simulation) -> None:
         raise ViolationError("standby-catches-up", f"the mirror has failed without a fault: {error}")
 
 
+def _confirm_loss(source: Simulation, target: Simulation) -> None:
+    """Let the mirror continue, as its error advises, if it has stopped for a loss that an operator has accepted."""
+    if source.has_accepted_loss and getattr(mirror_once(source, target).error, "code", None) == "would-lose":
+        _call(target, Call.demote)
+
+
 def _call(site: Simulation, begin: Begin) -> Any:
     user = Program(site, f"user.{site.world.events}")
     try:
@@ -293,6 +299,7 @@ def run(source: Simulation) -> Phases:
     for site in (target, source):
         site.end_faults()
         site.wait(site.unrest)
+    _confirm_loss(source, target)
     _catch_up(source, target)  # all nodes are up, but their replicas may still differ
     yield
     _catch_up(source, target)
