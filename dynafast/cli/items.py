@@ -11,7 +11,7 @@ from dynafast.cli.listing import atomic_option, counter_fields, kind_fields
 from dynafast.cli.options import QUORUM, as_bytes, bound_options, key_argument, node_options, open_client
 from dynafast.cli.output import names_line, open_stdout, print_json
 from dynafast.client.kinds import Entry, Kind, under_name
-from dynafast.copies.formats.lines import named, value_fields
+from dynafast.copies.formats.values import named, value_fields
 
 
 @click.command()

@@ -5,6 +5,7 @@ imports of ``dynafast serve``.
 """
 
 import errno
+import gc
 import importlib
 import os
 import re
@@ -24,6 +25,7 @@ from dynafast.advice import without_degrade
 from dynafast.cli.completion import COMPLETION_VARIABLE, complete_files_by_default
 from dynafast.cli.output import JSON, print_json, warn
 from dynafast.cli.passwords import without_passwords
+from dynafast.cli.variables import near_misses
 from dynafast.errors import (
     BulkError,
     ConfigError,
@@ -237,8 +239,6 @@ def cli(ctx: click.Context) -> None:
     Exit status: 0 done, 1 not found, 2 usage, 3 several versions, 4 refused, 5 outcome unknown,
     6 not reached, 7 SLA missed.
     """
-    from dynafast.cli.variables import near_misses  # here: --help and --version need no settings
-
     # The process that has started a worker has warned already.
     if ctx.invoked_subcommand != "worker":
         for warning in near_misses(os.environ):
@@ -340,6 +340,9 @@ def _run(argv: Sequence[str]) -> int:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with the arguments *argv* (None: those of this process) and return the exit status."""
+    if argv is None:
+        # The modules live as long as the process. This spares the collector several visits to them, mostly at the exit.
+        gc.freeze()
     _fill_standard_files()
     sys.stdout = escaping(sys.stdout)
     sys.stderr = escaping(sys.stderr)

@@ -2,22 +2,23 @@
 
 import json
 import re
-import shutil
 import sys
 import textwrap
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
-from typing import BinaryIO, cast
+from typing import TYPE_CHECKING, BinaryIO, cast
 
 import click
 
 from dynafast.cli.passwords import without_passwords
-from dynafast.copies.pipeline import OnProgress, Progress
 from dynafast.terminal import EscapingStream, EscapingWriter, unescaped
 from dynafast.wording import count_text as count_text
 from dynafast.wording import key_text
+
+if TYPE_CHECKING:
+    from dynafast.copies.pipeline import OnProgress, Progress
 
 JSON = "dynafast.json"  # key in the `meta` of click's context: whether the command was given --json
 SHOWN_MAX = 20  # numbers of a long list that are printed
@@ -74,6 +75,8 @@ def some_of(numbers: Sequence[int]) -> str:
 
 def screen_width() -> int:
     """Return the width of the terminal in characters; 80 if there is none."""
+    import shutil  # here: it loads three libraries for compression
+
     return shutil.get_terminal_size((80, 24)).columns
 
 
@@ -149,7 +152,7 @@ def table_lines(header: Sequence[str], rows: Sequence[Sequence[object]], *, whol
 
 
 @contextmanager
-def reporting() -> Iterator[OnProgress]:
+def reporting() -> Iterator["OnProgress"]:
     """Yield the function that shows progress on stderr: on a terminal as a bar, else in a line every 10 seconds.
 
     A step begins at the last report of the one before. A part of 1 ends it.
@@ -158,7 +161,7 @@ def reporting() -> Iterator[OnProgress]:
     draw: Draw | None = None
     began = reported = shown = time.monotonic()
 
-    def report(done: Progress) -> None:
+    def report(done: "Progress") -> None:
         nonlocal step, began, reported, shown, draw
         now = time.monotonic()
         if done.step != step or done.part == 1:

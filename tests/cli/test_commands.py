@@ -511,14 +511,18 @@ def test_what_serve_starts_is_hidden_and_no_use_alone(run: Command) -> None:
     assert done.err == "dynafast: this command is internal: use dynafast serve --workers\n"
 
 
-def test_get_loads_nothing_of_the_server(node: Node) -> None:
-    """A short command must not wait for an event loop, a database or a logger to load."""
+@pytest.mark.parametrize("words", ["get k", "items k", "status"])
+def test_a_short_command_loads_few_modules(node: Node, words: str) -> None:
+    """Imports are most of its time. The client's and click's are not counted, since it cannot do without them."""
     code = (
-        "import sys; from dynafast.cli.main import main; status = main(['get', 'k']); "
-        "print(sorted({'trio', 'anyio', 'rocksdict', 'structlog', 'rich', 'asyncio'} & set(sys.modules)))"
+        "import sys, click, dynafast; before = set(sys.modules); from dynafast.cli.main import main; main(); "
+        "print(*set(sys.modules) - before)"
     )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout == "[]\n"
+    done = subprocess.run([sys.executable, "-c", code, *words.split()], capture_output=True, text=True, check=True)
+    loaded = done.stdout.splitlines()[-1].split()
+    assert "dynafast.cli.options" in loaded
+    assert "dynafast.config" not in loaded
+    assert len(loaded) <= 44, sorted(loaded)
 
 
 def test_closed_pipe_is_no_traceback(node: Node, run: Command) -> None:

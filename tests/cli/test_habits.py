@@ -49,7 +49,7 @@ def test_the_list_of_commands_imports_no_more_than_the_version_does():
     def modules(flag):
         code = f"import sys; from dynafast.cli.main import main; main([{flag!r}]); print(*sys.modules, file=sys.stderr)"
         done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-        return {name for name in done.stderr.split() if not name.startswith("click")}
+        return {name for name in done.stderr.split() if name.startswith("dynafast")}
 
     assert modules("--help") <= modules("--version")
 

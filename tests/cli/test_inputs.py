@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 import dynafast
-from dynafast.cli.variables import KNOWN, near_misses
+from dynafast.cli.variables import known_names, near_misses
 from dynafast.config import load
 from dynafast.security.authority import Authority
 from dynafast.tokens import read_token, renewable_token
@@ -49,14 +49,14 @@ def test_a_misspelt_variable_is_named(given, meant):
 def test_other_variables_are_not():
     of_kubernetes = ["PORT", "SERVICE_HOST", "SERVICE_PORT", "PORT_7411_TCP", "WEB_PORT", "REDIS_SERVICE_HOST"]
     others = ["BUILD_CACHE", "DEBUG", "TEST_RELAY", "SESSION_PREFIX", "VERSION", "IMAGE"]
-    names = [f"DYNAFAST_{name}" for name in (*KNOWN, *of_kubernetes, *others)]
+    names = [f"DYNAFAST_{name}" for name in (*known_names(), *of_kubernetes, *others)]
     assert list(near_misses(dict.fromkeys([*names, "DYNAMO_HOST", "DYNATRACE_TOKEN", "HOST"], "1"))) == []
     assert list(near_misses({"DYNAFAST_REPLICA": ""})) == []
 
 
 def test_every_variable_of_the_commands_is_known():
     text = "".join(path.read_text() for path in (ROOT / "dynafast/cli").rglob("*.py") if path.stem != "variables")
-    assert set(re.findall(r"\bDYNAFAST_([A-Z_]+)", text)) <= set(KNOWN)
+    assert set(re.findall(r"\bDYNAFAST_([A-Z_]+)", text)) <= set(known_names())
 
 
 def test_a_command_warns_of_a_variable_and_still_runs(node, run, monkeypatch):

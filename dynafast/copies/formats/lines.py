@@ -25,13 +25,13 @@ from typing import Any, TextIO
 from dynafast._ext.clock import from_ms, to_seconds
 from dynafast._ext.keys import split_item
 from dynafast.client.calls.items import Items
-from dynafast.client.results import GetResult
 from dynafast.copies import archive
 from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.formats.extent import OBJECT_LIMIT, Limit
 from dynafast.copies.formats.objects import Item, read_objects
 from dynafast.copies.formats.rows import TextRow, excerpt, find_name, name_list, version_of
 from dynafast.copies.formats.source import SourceFile
+from dynafast.copies.formats.values import named, value_fields
 from dynafast.errors import BadRequestError, TooLargeError
 from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VERSIONS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, is_uint
@@ -147,17 +147,6 @@ def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
         if key.startswith(ATOMIC_PREFIX):
             fields["atomic"] = True
     return fields | value_fields(row) | ({"fence": row.fence} if row.fence else {}) | {"cluster": cluster}
-
-
-def value_fields(found: GetResult | archive.Row) -> dict[str, Any]:
-    """Return the fields for the value of a key, or for its several values."""
-    values = []
-    for version in found.versions:
-        value = named("value", version.value)
-        if version.end:
-            value["expires"] = to_seconds(version.end)
-        values.append(value)
-    return values[0] if len(values) == 1 else {"values": values}
 
 
 def as_item(row: TextRow, field: str) -> TextRow:
@@ -280,14 +269,6 @@ def _expiry(expires: object, key: bytes) -> int:
             " correct it, or leave it out for a value that never expires"
         )
     return from_ms(int(expires * 1000))
-
-
-def named(name: str, data: bytes) -> dict[str, Any]:
-    """Return the field *name* with *data* as text; if that is not UTF-8, the field ``NAME_b64``."""
-    try:
-        return {name: data.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_b64": base64.b64encode(data).decode()}
 
 
 def _unnamed(name: str, fields: _Fields) -> bytes:
