@@ -3,6 +3,7 @@
 May not: touch a socket, a clock or a random source other than those of the core; wait.
 """
 
+from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 
@@ -14,6 +15,7 @@ from dynafast._ext.client.messages cimport CHANGE, GET, ID_SIZE, PUT, Done, Requ
 __all__ = ["Caller"]
 
 cdef int _GET_FOR_UPDATE = Op.GET_FOR_UPDATE
+cdef int _RANGE = Op.RANGE
 
 
 cdef class Caller:
@@ -95,6 +97,16 @@ cdef class Caller:
         request.result = Done
         exchange.request.preferred = request
         return exchange
+
+    def reading_range(self, bytes key not None, dict options not None):
+        """Begin to read a page of the items of a key. *options* are those of RANGE, and only the node checks them."""
+        cdef Request request = Request.__new__(Request)
+        request.op = _RANGE
+        request.fields = (key,)
+        request.options = options
+        request.timed = True
+        request.result = Done
+        return self.exchange(request, item_key(key, b""))
 
     cdef Exchange exchange(self, Request request, key):
         cdef Exchange exchange = Exchange.__new__(Exchange)

@@ -11,12 +11,15 @@ from dynafast._ext.client.arguments import as_value, ttl_ms
 from dynafast._ext.dynamodb.steps import Address, Follow, InTurn, Pause, Read, ReadRange, Start, Together, Write
 from dynafast._ext.keys import item_key
 from dynafast.errors import PeerProtocolError, RefusedError
+from dynafast.limits import RANGE_MAX_COUNT
 
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1      # 0: the generator has returned
+
+cdef Py_ssize_t _RANGE_MAX_COUNT = RANGE_MAX_COUNT
 
 __all__ = ["Run", "Turns"]
 
@@ -143,7 +146,7 @@ cdef class Run:
                 return self.enter()
             self.turns.waiting.setdefault(step.address, deque()).append(self)
         elif kind is ReadRange:
-            self.waiting = self.scheduler.start_call(self._read_range, self.resume)
+            self.waiting = self.scheduler.start_call(self._read_range, self._ranged)
         elif kind is Together:
             group = _Group(self.scheduler, step.operations)
             if group.left:
@@ -201,9 +204,29 @@ cdef class Run:
 
     def _read_range(self, call):
         step = self.step
-        return call.atomic_rows(
-            step.key, step.cursor, start=step.start, stop=step.stop, reverse=step.reverse, limit=step.limit
-        )
+        # A Scan of a small table is mostly these requests, and each option costs both sides time.
+        cdef dict options = {"atomic": True}
+        if step.start:
+            options["start"] = step.start
+        if step.stop is not None:
+            options["stop"] = step.stop
+        if step.limit < _RANGE_MAX_COUNT:
+            options["limit"] = step.limit
+        if step.reverse:
+            options["reverse"] = True
+        if step.cursor is not None:
+            options["cursor"] = step.cursor
+        return call.reading_range(step.key, options)
+
+    def _ranged(self, response, error):
+        if error is not None:
+            return self.resume(None, error)
+        found = response.result
+        try:
+            page = [(name, value, version) for name, value, version, _ in found[0]], found[1]
+        except (LookupError, TypeError, ValueError):
+            return self.resume(None, PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]"))
+        self.resume(page, None)
 
 
 cdef class _Group:

@@ -1,5 +1,6 @@
 """Pages of Query and Scan, on tables and on indexes. Each item is read consistently; a page is not a snapshot."""
 
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from dynafast.dynamodb.data import envelope, keys
@@ -19,6 +20,7 @@ FETCH_SIZE = 4 * 1024 * 1024  # later fetches aim at this size
 SHARDS_MAX_COUNT = 32  # that a scan reads together
 
 Rows = list[tuple[bytes, bytes, int]]
+NOTHING: tuple[Rows, None] = ([], None)  # the result of reading an empty range
 
 
 class ItemPage(NamedTuple):
@@ -43,10 +45,10 @@ class _Reader:
         self._listed: set[Address] = set()
         self._fetch_count = FETCH_FIRST_COUNT
 
-    def step(self, shard: int, start: bytes, stop: bytes | None, *, reverse: bool = False) -> ReadRange:
-        """Return the first read of a range."""
+    def steps(self, shards: Iterable[int], start: bytes, stop: bytes | None, *, reverse: bool = False) -> list[ReadRange]:
+        """Return the first read of a range in each of some shards."""
         wanted = ROWS_MAX_COUNT if self._limit is None else min(self._limit - len(self.items), ROWS_MAX_COUNT)
-        return ReadRange(self.space.key(shard), start, stop, wanted, reverse)
+        return [ReadRange(self.space.key(shard), start, stop, wanted, reverse) for shard in shards]
 
     def read(self, step: ReadRange, first: tuple[Rows, Any] | None = None) -> Operation[None]:
         """Add the items of a range until the page is full. *first* is the result of *step*, if it was performed."""
@@ -154,7 +156,8 @@ def read_range(
         start, stop = (max(start, keys.successor(place)), stop) if forward else (start, min(stop, place))
     reader = _Reader(table, index, limit, whole=whole)
     if start < stop:
-        yield from reader.read(reader.step(keys.part_of(start, reader.space.shards), start, stop, reverse=not forward))
+        [step] = reader.steps([keys.part_of(start, reader.space.shards)], start, stop, reverse=not forward)
+        yield from reader.read(step)
     return (yield from reader.page(context))
 
 
@@ -171,7 +174,7 @@ def scan(
 ) -> Operation[ItemPage]:
     """Do as `read_range` for one of so many *segments*, ordered by the hash of the partition key."""
     reader = _Reader(table, index, limit, whole=whole)
-    start, stop = keys.part_bounds(segment, segments)
+    start, stop = keys.part_bounds(segment, segments) if segments > 1 else (b"", None)
     if start_key is not None:
         start = max(start, keys.successor(_place(table, index, start_key)))
     if stop is not None and start >= stop:
@@ -180,9 +183,11 @@ def scan(
     shards = range(keys.part_of(start.ljust(4, b"\0"), count), count if stop is None else keys.part_of(stop, count) + 1)
     width = 1
     while shards:  # the sparser the table, the more shards are read together
-        steps = [reader.step(shard, start, stop) for shard in shards[:width]]
+        steps = reader.steps(shards[:width], start, stop)
         shards, before = shards[width:], len(reader.items)
         for step, first in zip(steps, (yield from together(map(perform, steps))), strict=True):
+            if first == NOTHING:
+                continue
             yield from reader.read(step, first)
             if reader.full:
                 return (yield from reader.page(context))
