@@ -8,9 +8,9 @@ May not: touch a socket, a clock or an event loop. All waiting goes through the 
 from collections import deque
 
 from dynafast._ext.client.arguments import as_value, ttl_ms
-from dynafast._ext.dynamodb.steps import Address, Follow, InTurn, Pause, Read, ReadRange, Start, Together, Write
+from dynafast._ext.dynamodb.steps import Address, Follow, InTurn, Pause, Read, ReadAll, ReadRange, Start, Together, Write
 from dynafast._ext.keys import item_key
-from dynafast.errors import PeerProtocolError, RefusedError
+from dynafast.errors import DynafastError, PeerProtocolError, RefusedError
 from dynafast.limits import RANGE_MAX_COUNT
 
 from cpython.object cimport PyObject
@@ -18,6 +18,11 @@ from cpython.ref cimport Py_DECREF
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1      # 0: the generator has returned
+
+cdef enum:
+    # The client bounds the bytes of its calls in flight. Each read of a `ReadAll` counts as so many, so at most
+    # 1,024 are in flight.
+    READ_SIZE = 16 * 1024
 
 cdef Py_ssize_t _RANGE_MAX_COUNT = RANGE_MAX_COUNT
 
@@ -137,16 +142,16 @@ cdef class Run:
         """Begin a step. Return its result, or the run itself if it must wait."""
         cdef _Group group
         kind = type(step)
-        if kind is Read:
-            self.waiting = self.scheduler.start_call(self._read, self._changed)
+        if kind is Read or kind is ReadRange:
+            self.waiting = self.scheduler.start_call(self._read, self._responded)
         elif kind is Write:
-            self.waiting = self.scheduler.start_call(self._write, self._changed, len(step.value or b""))
+            self.waiting = self.scheduler.start_call(self._write, self._responded, len(step.value or b""))
         elif kind is InTurn:
             if step.address not in self.turns.holders:
                 return self.enter()
             self.turns.waiting.setdefault(step.address, deque()).append(self)
-        elif kind is ReadRange:
-            self.waiting = self.scheduler.start_call(self._read_range, self._ranged)
+        elif kind is ReadAll:
+            self.waiting = self.scheduler.start_call(self._read_all, self._responded, READ_SIZE * len(step.reads))
         elif kind is Together:
             group = _Group(self.scheduler, step.operations)
             if group.left:
@@ -168,8 +173,10 @@ cdef class Run:
     # ---- what the client calls
 
     def _read(self, call):
-        key = item_key(*self.step.address)
-        return call.reading_for_update(key) if self.step.for_update else call._changing(key, "get", None, {})
+        return _reading(call, self.step)
+
+    def _read_all(self, call):
+        return call._together(_reading, [(call, read) for read in self.step.reads])
 
     def _write(self, call):
         step = self.step
@@ -180,17 +187,16 @@ cdef class Run:
             options["ttl"] = ttl_ms(step.ttl)
         return call._changing(item_key(*step.address), "set", as_value(step.value), options)
 
-    def _changed(self, answer, error):
-        if error is not None:
-            is_conflict = type(self.step) is Write and isinstance(error, RefusedError) and error.code == "conflict"
-            return self.resume(None, None if is_conflict else error)
-        found = answer.result
-        if type(found) is not list or len(found) != 4 or type(found[1]) is not int:
-            self.resume(None, PeerProtocolError("a response to CHANGE must be [result, version, end, time]"))
-        elif type(self.step) is Read:
-            self.resume((found[0], 0 if found[0] is None else found[1]), None)
-        else:
-            self.resume(0 if self.step.value is None else found[0], None)
+    def _responded(self, response, error):
+        result = None
+        if error is None:
+            try:
+                result = _result(self.step, response)
+            except DynafastError as raised:
+                error = raised
+        elif type(self.step) is Write and isinstance(error, RefusedError) and error.code == "conflict":
+            error = None
+        self.resume(result, error)
 
     def _followed(self, page, error):
         if error is not None:
@@ -202,31 +208,45 @@ cdef class Run:
         ]
         self.resume((changes, page.cursor), None)
 
-    def _read_range(self, call):
-        step = self.step
-        # A Scan of a small table is mostly these requests, and each option costs both sides time.
-        cdef dict options = {"atomic": True}
-        if step.start:
-            options["start"] = step.start
-        if step.stop is not None:
-            options["stop"] = step.stop
-        if step.limit < _RANGE_MAX_COUNT:
-            options["limit"] = step.limit
-        if step.reverse:
-            options["reverse"] = True
-        if step.cursor is not None:
-            options["cursor"] = step.cursor
-        return call.reading_range(step.key, options)
 
-    def _ranged(self, response, error):
-        if error is not None:
-            return self.resume(None, error)
-        found = response.result
+cpdef _reading(call, step):
+    """Begin the request of a `Read` or a `ReadRange`."""
+    if type(step) is Read:
+        key = item_key(*step.address)
+        return call.reading_for_update(key) if step.for_update else call._changing(key, "get", None, {})
+    # A Scan of a small table is mostly these requests, and each option costs both sides time.
+    cdef dict options = {"atomic": True}
+    if step.start:
+        options["start"] = step.start
+    if step.stop is not None:
+        options["stop"] = step.stop
+    if step.limit < _RANGE_MAX_COUNT:
+        options["limit"] = step.limit
+    if step.reverse:
+        options["reverse"] = True
+    if step.cursor is not None:
+        options["cursor"] = step.cursor
+    return call.reading_range(step.key, options)
+
+
+cdef _result(step, response):
+    """Return the result of a step from what the client has delivered. Raises `DynafastError`."""
+    kind = type(step)
+    if kind is ReadAll:
+        return [_result(read, one) for read, one in zip(step.reads, response)]
+    if isinstance(response, DynafastError):
+        raise response
+    found = response.result
+    if kind is ReadRange:
         try:
-            page = [(name, value, version) for name, value, version, _ in found[0]], found[1]
+            return [(name, value, version) for name, value, version, _ in found[0]], found[1]
         except (LookupError, TypeError, ValueError):
-            return self.resume(None, PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]"))
-        self.resume(page, None)
+            raise PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]") from None
+    if type(found) is not list or len(found) != 4 or type(found[1]) is not int:
+        raise PeerProtocolError("a response to CHANGE must be [result, version, end, time]")
+    if kind is Read:
+        return found[0], 0 if found[0] is None else found[1]
+    return 0 if step.value is None else found[0]
 
 
 cdef class _Group:

@@ -1,6 +1,6 @@
 """The steps that `runs` performs. `dynafast.dynamodb.steps` explains them, and builds operations from them."""
 
-from collections.abc import Collection, Generator
+from collections.abc import Collection, Generator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -57,6 +57,16 @@ class ReadRange:
     limit: int
     reverse: bool = False
     cursor: Any = None
+
+
+@dataclass(slots=True)
+class ReadAll:
+    """Perform reads concurrently. The result lists their results; or the first one's error is raised.
+
+    They share one call of the client, so each costs about half as much as in a `Together`.
+    """
+
+    reads: Sequence[Read | ReadRange]
 
 
 @dataclass(slots=True)
@@ -117,5 +127,5 @@ class Start:
     items: Collection[Address] = ()
 
 
-Step: TypeAlias = Read | Write | ReadRange | Follow | Pause | Together | InTurn | Start
+Step: TypeAlias = Read | Write | ReadRange | ReadAll | Follow | Pause | Together | InTurn | Start
 Operation: TypeAlias = Generator[Step, Any, _T]

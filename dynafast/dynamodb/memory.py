@@ -14,12 +14,14 @@ from dynafast.dynamodb.steps import (
     Operation,
     Pause,
     Read,
+    ReadAll,
     ReadRange,
     Start,
     Step,
     Together,
     Write,
     interpret,
+    perform,
 )
 
 START_S = 1_800_000_000.0
@@ -132,7 +134,7 @@ class Memory:
 
 
 def sequential(operation: Operation[_T]) -> Operation[_T]:
-    """Return an operation without `Together` and `InTurn`: what they hold runs in its order. Starts nothing."""
+    """Return an operation without `Together`, `ReadAll` and `InTurn`: their parts run in order. Starts nothing."""
     return interpret(operation, _unfold)
 
 
@@ -141,6 +143,8 @@ def _unfold(step: Step) -> Operation[Any]:
         return (yield from sequential(step.operation))
     if isinstance(step, Start):
         return False
+    if isinstance(step, ReadAll):
+        step = Together([perform(read) for read in step.reads])
     if not isinstance(step, Together):
         return (yield step)
     results, errors = [], []

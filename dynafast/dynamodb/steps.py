@@ -17,6 +17,7 @@ from dynafast._ext.dynamodb.steps import InTurn as InTurn
 from dynafast._ext.dynamodb.steps import Operation as Operation
 from dynafast._ext.dynamodb.steps import Pause as Pause
 from dynafast._ext.dynamodb.steps import Read as Read
+from dynafast._ext.dynamodb.steps import ReadAll as ReadAll
 from dynafast._ext.dynamodb.steps import ReadRange as ReadRange
 from dynafast._ext.dynamodb.steps import Start as Start
 from dynafast._ext.dynamodb.steps import Step as Step

@@ -17,9 +17,10 @@ from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.data import keys, numbers
 from dynafast.dynamodb.items import indexes, queries, receipts, storage, transactions
 from dynafast.dynamodb.memory import Memory, sequential
-from dynafast.dynamodb.steps import Address, Operation, Pause, Read, Together, Write
+from dynafast.dynamodb.steps import Address, Operation, Pause, Read, Step, Together, Write, interpret
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized
+from dynafast.errors import AccessDeniedError
 from tests.dynamodb.shop import Shop, item, key_schema, sized
 
 STORED = Path(__file__).with_name("stored-format-1.json")
@@ -126,6 +127,41 @@ def test_ttl_applies_to_existing_items_and_can_be_switched_off(shop: Shop) -> No
     assert len(shop.memory.contents()) == 1 + 4 + 4, "the expired item's entry is gone too"
     described = shop.call("DescribeTable")["Table"]
     assert (described["ItemCount"], described["GlobalSecondaryIndexes"][0]["ItemCount"]) == (4, 4)
+
+
+def expire(shop: Shop, numbers: range, *, staying: list[int]) -> None:
+    shop.call("UpdateTimeToLive", TimeToLiveSpecification={"Enabled": True, "AttributeName": "until"})
+    shop.put(*(item("a", number, until=int(shop.memory.now), color="red") for number in numbers))
+    shop.put(*(item("a", number, color="red") for number in staying))
+    shop.memory.advance(receipts.REMEMBERED_S + 1)
+
+
+def test_a_query_deletes_the_entries_of_expired_items(shop: Shop) -> None:
+    expire(shop, range(200), staying=[200])
+    page = shop.run(queries.query, shop.table, shop.table.indexes["colors"], {"S": "red"}, None, limit=1)
+    assert [one.attributes for one in page.items] == [item("a", 200, color="red")]
+    assert len(shop.memory.contents()) == 1 + 1 + 1, "the definition, the item and its entry"
+
+
+def test_a_read_token_passes_the_entries_of_expired_items_and_soon_stops_deleting(shop: Shop) -> None:
+    def refusing(step: Step) -> Operation[Any]:
+        if isinstance(step, Write):
+            refused.append(step)
+            raise AccessDeniedError("this token may only read", code="forbidden")
+        return (yield step)
+
+    expire(shop, range(200), staying=[200])
+    refused: list[Write] = []
+    query = queries.query(shop.memory.context(), shop.table, shop.table.indexes["colors"], {"S": "red"}, None)
+    assert len(shop.memory.run(interpret(sequential(query), refusing)).items) == 1
+    assert len(refused) == queries.FETCH_FIRST_COUNT
+
+
+@pytest.mark.parametrize("read", [(queries.query, "colors", {"S": "red"}, None), (queries.scan, "colors")])
+def test_a_page_with_an_item_ends_after_many_entries_of_expired_items(shop: Shop, monkeypatch, read) -> None:
+    monkeypatch.setattr(queries, "SKIPPED_MAX_COUNT", 20)
+    expire(shop, range(600), staying=[0, 599])
+    assert [[one["s"]["N"] for one in page] for page in shop.pages(*read)] == [["0"], ["599"], []]
 
 
 def test_deleting_frees_everything_even_after_a_straggler(shop: Shop) -> None:

@@ -4,19 +4,33 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from dynafast.dynamodb.data import envelope, keys
+from dynafast.dynamodb.data.envelope import State
 from dynafast.dynamodb.data.values import Item, Value
 from dynafast.dynamodb.errors import ValidationError
 from dynafast.dynamodb.items import locks
 from dynafast.dynamodb.items.indexes import Entry
-from dynafast.dynamodb.steps import Address, Context, Operation, Read, ReadRange, perform, together
+from dynafast.dynamodb.steps import (
+    Address,
+    Context,
+    Operation,
+    Read,
+    ReadAll,
+    ReadRange,
+    Write,
+    clean_up,
+    perform,
+    together,
+)
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Index, Sized, Table
+from dynafast.errors import DynafastError
 
 PAGE_SIZE = 1024 * 1024  # a page ends with the item that reaches this size
 ROWS_MAX_COUNT = 1000  # of one range read
 FETCH_FIRST_COUNT = 16  # items of an index that are fetched together while their size is unknown
 FETCH_MAX_COUNT = 128
 FETCH_SIZE = 4 * 1024 * 1024  # later fetches aim at this size
+SKIPPED_MAX_COUNT = 10_000  # index entries without an item, after which a page ends as soon as it has an item
 SHARDS_MAX_COUNT = 32  # that a scan reads together
 
 Rows = list[tuple[bytes, bytes, int]]
@@ -33,10 +47,11 @@ class ItemPage(NamedTuple):
 class _Reader:
     """Collects the items of one page."""
 
-    def __init__(self, table: Table, index: Index | None, limit: int | None, *, whole: bool) -> None:
+    def __init__(self, context: Context, table: Table, index: Index | None, limit: int | None, *, whole: bool) -> None:
         self.space = (index or table).space
         self.items: list[Sized] = []
         self.full = False
+        self._context = context
         self._table = table
         self._index = index
         self._limit = limit
@@ -44,8 +59,12 @@ class _Reader:
         self._size = 0
         self._listed: set[Address] = set()
         self._fetch_count = FETCH_FIRST_COUNT
+        self._skipped = 0
+        self._may_delete = True
 
-    def steps(self, shards: Iterable[int], start: bytes, stop: bytes | None, *, reverse: bool = False) -> list[ReadRange]:
+    def steps(
+        self, shards: Iterable[int], start: bytes, stop: bytes | None, *, reverse: bool = False
+    ) -> list[ReadRange]:
         """Return the first read of a range in each of some shards."""
         wanted = ROWS_MAX_COUNT if self._limit is None else min(self._limit - len(self.items), ROWS_MAX_COUNT)
         return [ReadRange(self.space.key(shard), start, stop, wanted, reverse) for shard in shards]
@@ -54,7 +73,10 @@ class _Reader:
         """Add the items of a range until the page is full. *first* is the result of *step*, if it was performed."""
         rows, step.cursor = first or (yield step)
         while True:
-            yield from self._add_items(step.key, rows) if self._index is None else self._add_entries(self._index, rows)
+            if self._index is None:
+                yield from self._add_items(step.key, rows)
+            else:
+                yield from self._add_entries(self._index, step.key, rows)
             if self.full or step.cursor is None:
                 return
             step.limit = min(8 * step.limit, ROWS_MAX_COUNT)  # some rows did not count
@@ -74,22 +96,35 @@ class _Reader:
                     break
         self._size = size
 
-    def _add_entries(self, index: Index, rows: Rows) -> Operation[None]:
-        while rows:
+    def _add_entries(self, index: Index, key: bytes, rows: Rows) -> Operation[None]:
+        while rows and not self.full:
             some, rows = rows[: self._fetch_count], rows[self._fetch_count :]
             entries = [Entry.decode(self._table, name, value) for name, value, _ in some]
-            found = yield from together(_fetch(index, entry) for entry in entries)
+            stored = yield ReadAll([Read(entry.item) for entry in entries])
             items = [
-                item
-                for entry, item in zip(entries, found, strict=True)
-                if item is not None and is_new(self._listed, entry.item)
+                state.item
+                for entry, state in zip(entries, (yield from _states(entries, stored)), strict=True)
+                if state.item and state.marks.get(index.id) == entry.mark and is_new(self._listed, entry.item)
             ]
             for item in items:
                 shown = index.show(item)
                 if self._add(item if self._whole else shown, shown.size):
-                    return
-            largest = max((item.size for item in items), default=FETCH_SIZE // FETCH_FIRST_COUNT)
-            self._fetch_count = min(FETCH_SIZE // largest, FETCH_MAX_COUNT)
+                    break
+            self._skipped += len(entries) - len(items)
+            # Only an item can be the last key of a page.
+            self.full |= bool(self.items) and self._skipped >= SKIPPED_MAX_COUNT
+            fitting = FETCH_SIZE // max(item.size for item in items) if items else 2 * self._fetch_count
+            self._fetch_count = min(fitting, FETCH_MAX_COUNT)
+            orphans = [Address(key, row[0]) for row, (value, _) in zip(some, stored, strict=True) if is_orphan(value)]
+            if orphans and self._may_delete:
+                yield from clean_up(self._context, self._delete(orphans))
+
+    def _delete(self, orphans: list[Address]) -> Operation[None]:
+        """Spare later reads the entries of expired items. A read token, or a standby, fails at the first attempt."""
+        try:
+            yield from together(perform(Write(orphan, None, None)) for orphan in orphans)
+        except DynafastError:
+            self._may_delete = False
 
     def _add(self, item: Sized, size: int) -> bool:
         self.items.append(item)
@@ -97,11 +132,11 @@ class _Reader:
         self.full = len(self.items) == self._limit or self._size >= PAGE_SIZE
         return self.full
 
-    def page(self, context: Context) -> Operation[ItemPage]:
+    def page(self) -> Operation[ItemPage]:
         """Return what was collected. As at Amazon, a full page has a last key even if nothing follows."""
         if self._index is None:
-            yield from catalog.confirm_read(context, self._table)
-        elif not (yield from catalog.has_index(context, self._table, self._index)):
+            yield from catalog.confirm_read(self._context, self._table)
+        elif not (yield from catalog.has_index(self._context, self._table, self._index)):
             raise ValidationError(f"The table does not have the specified index: {self._index.name}")
         if not self.full:
             return ItemPage(self.items, None)
@@ -116,11 +151,20 @@ def is_new(listed: set[Address], item: Address) -> bool:
     return new
 
 
-def _fetch(index: Index, entry: Entry) -> Operation[Sized | None]:
-    """Return the item of an entry, if it names the entry's mark."""
-    value, version = yield Read(entry.item)
-    state = yield from locks.visible(entry.item, value, version)
-    return state.item if state.marks.get(index.id) == entry.mark else None
+def is_orphan(value: bytes | None) -> bool:
+    """Whether the entries that were read before this value of their item can be deleted, without a fence.
+
+    The writer of an entry requires a version of the item that is not 0. Once nothing is stored, that version has passed.
+    """
+    return value is None
+
+
+def _states(entries: list[Entry], stored: list[tuple[bytes | None, int]]) -> Operation[list[State]]:
+    """Return the committed states of the items of some entries, from the values and versions that were read."""
+    states = [held for value, _ in stored if isinstance(held := envelope.decode(value), State)]
+    if len(states) == len(entries):
+        return states
+    return (yield from together(locks.visible(entry.item, *one) for entry, one in zip(entries, stored, strict=True)))
 
 
 def _place(table: Table, index: Index | None, key: Item) -> bytes:
@@ -154,11 +198,11 @@ def read_range(
     if start_key is not None:
         place = _place(table, index, start_key)
         start, stop = (max(start, keys.successor(place)), stop) if forward else (start, min(stop, place))
-    reader = _Reader(table, index, limit, whole=whole)
+    reader = _Reader(context, table, index, limit, whole=whole)
     if start < stop:
         [step] = reader.steps([keys.part_of(start, reader.space.shards)], start, stop, reverse=not forward)
         yield from reader.read(step)
-    return (yield from reader.page(context))
+    return (yield from reader.page())
 
 
 def scan(
@@ -173,26 +217,26 @@ def scan(
     whole: bool = False,
 ) -> Operation[ItemPage]:
     """Do as `read_range` for one of so many *segments*, ordered by the hash of the partition key."""
-    reader = _Reader(table, index, limit, whole=whole)
+    reader = _Reader(context, table, index, limit, whole=whole)
     start, stop = keys.part_bounds(segment, segments) if segments > 1 else (b"", None)
     if start_key is not None:
         start = max(start, keys.successor(_place(table, index, start_key)))
     if stop is not None and start >= stop:
-        return (yield from reader.page(context))
+        return (yield from reader.page())
     count = reader.space.shards
     shards = range(keys.part_of(start.ljust(4, b"\0"), count), count if stop is None else keys.part_of(stop, count) + 1)
     width = 1
     while shards:  # the sparser the table, the more shards are read together
         steps = reader.steps(shards[:width], start, stop)
         shards, before = shards[width:], len(reader.items)
-        for step, first in zip(steps, (yield from together(map(perform, steps))), strict=True):
+        for step, first in zip(steps, (yield ReadAll(steps)), strict=True):
             if first == NOTHING:
                 continue
             yield from reader.read(step, first)
             if reader.full:
-                return (yield from reader.page(context))
+                return (yield from reader.page())
         width = min(width * (2 if len(reader.items) > before else 8), SHARDS_MAX_COUNT)
-    return (yield from reader.page(context))
+    return (yield from reader.page())
 
 
 def segment_of(table: Table, index: Index | None, key: Item, segments: int) -> int:

@@ -113,6 +113,9 @@ BUGS = {
     "entry-after-item": bug("resent-update", instead(indexes, "write_indexed", _item_first)),
     "no-placeholder": bug("sweep-during-writes", instead(indexes, "write_indexed", _no_placeholder)),
     "sweep-without-fence": bug("sweep-during-writes", instead(indexes, "fence", skipped(result=True))),
+    "placeholder-orphans-entries": bug(
+        "query-during-a-creation", instead(queries, "is_orphan", lambda value: envelope.decode(value) == State())
+    ),
     "lock-hides-new-marks": bug(
         "sweep-during-a-transaction",
         instead(

@@ -173,5 +173,5 @@ def run(sim: Simulation) -> Phases:
         if sim.options.feed:
             complete(sim, "stream check", subscriber.finish)
             sim.outcomes["stream record"] = subscriber.count
-        complete(sim, "audit", partial(load.audit, sweep=workload.sweep_within_a_write))
+        complete(sim, "audit", partial(load.audit, sweep=workload.clean_within_writes))
     sim.unchecked += load.unchecked

@@ -158,6 +158,17 @@ def sweep_during_writes(script: Script) -> None:
         script.do(partial(workload.query_index, script.group, color))
 
 
+def query_during_a_creation(script: Script) -> None:
+    """An index is queried while the creation of an item is stalled, and again once its placeholder has expired."""
+    query = partial(workload.query_index, script.group, 0)
+    for item, stall_s in enumerate((0, envelope.PLACEHOLDER_S + 1)):
+        write = script.write({item: "append"})
+        with script.stalled(write):
+            script.memory.advance(stall_s)
+            script.do(query)
+        script.do(write, query)
+
+
 def sweep_during_a_transaction(script: Script) -> None:
     """A transaction locks its items after the janitor has passed them, and before it reaches their index entries."""
     with script.stalled(janitor.sweep):

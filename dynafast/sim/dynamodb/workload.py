@@ -217,19 +217,30 @@ def scan_index(context: Context) -> Operation[None]:
     _by_item((yield from queries.scan(context, table, table.indexes[INDEX])))
 
 
-def sweep_within_a_write(context: Context) -> Operation[None]:
-    """Sweep while the creation of an item is stalled between its index entries and the item itself."""
+def clean_within_writes(context: Context) -> Operation[None]:
+    """Query an index, and then sweep. Both delete entries, so each happens while the creation of an item is stalled."""
     table = yield from loaded(context)
-    item = Sized({"group": {"S": "stalled"}, "item": {"N": "0"}, "color": {"S": "none"}}, 1)
-    address, sweeps = table.address(item.attributes), [janitor.sweep]
+
+    def query_stalled(context: Context) -> Operation[object]:
+        return queries.query(context, table, table.indexes[INDEX], {"S": "none"}, None)
+
+    for number, cleaning in enumerate((query_stalled, janitor.sweep)):
+        yield from _create_around(context, table, number, cleaning)
+
+
+def _create_around(context: Context, table: Table, number: int, request: Request) -> Operation[None]:
+    """Create an item. Another gateway performs a request between its index entries and the item itself."""
+    item = Sized({"group": {"S": "stalled"}, "item": {"N": str(number)}, "color": {"S": "none"}}, 1)
+    address = table.address(item.attributes)
+    pending = [request]
 
     def stall(step: Step) -> Operation[Any]:
         if isinstance(step, InTurn):
             step = InTurn(step.address, interpret(step.operation, stall))
         elif isinstance(step, Together):
             step = Together([interpret(operation, stall) for operation in step.operations])
-        elif isinstance(step, Write) and step.address == address and step.version and sweeps:
-            yield from sweeps.pop()(elsewhere(context))
+        elif isinstance(step, Write) and step.address == address and step.version and pending:
+            yield from pending.pop()(elsewhere(context))
         return (yield step)
 
     put = partial(storage.change, context, table, item.attributes, lambda _: (item, {}))
