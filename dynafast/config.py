@@ -79,10 +79,10 @@ def duration_s(text: str) -> int:
 
 
 def check_duration(setting: str, value: object) -> str:
-    """Return *value* if it is a duration such as ``24h``. Raises ConfigError."""
-    if not isinstance(value, str) or not 1 <= (parse_duration(value) or 0) <= _YEAR_S:
+    """Return *value* as text if it is a duration such as ``24h``, or a number of seconds. Raises ConfigError."""
+    if not 1 <= (parse_duration(str(value)) or 0) <= _YEAR_S:
         raise ConfigError(f"{setting} must be a duration from 1s to 365d, such as 30m, 24h or 7d, got {value!r}")
-    return value
+    return str(value)
 
 
 def _feed_size(setting: str, value: object) -> int:

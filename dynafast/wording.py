@@ -1,5 +1,6 @@
 """Keys, sizes, durations, progress and availability as text, for the command line and the dashboard."""
 
+import math
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -48,11 +49,18 @@ def duration_text(seconds: int) -> str:
     return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"
 
 
-def parse_duration(text: str) -> float | None:
-    """Return the seconds of a duration with units, such as "30m", "1.5h" or "1h30m"; None for any other text."""
-    if not text or _DURATION_PART.sub("", text):
+def parse_duration(text: str, unit: str = "s") -> float | None:
+    """Return a duration as a number of *unit*; None if the text is no duration. Callers check its range.
+
+    A duration is a plain number of that unit, or has units of its own: "30m", "1.5h" or "1h30m".
+    """
+    if text and not _DURATION_PART.sub("", text):
+        return sum(float(number) * UNITS_S[own] for number, own in _DURATION_PART.findall(text)) / UNITS_S[unit]
+    try:
+        number = float(text)
+    except ValueError:
         return None
-    return sum(float(number) * UNITS_S[unit] for number, unit in _DURATION_PART.findall(text))
+    return number if math.isfinite(number) else None
 
 
 def latency_text(ms: float) -> str:

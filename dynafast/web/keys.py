@@ -1,7 +1,6 @@
 """Keys over HTTP: ``/keys/KEY``, and ``/atomic/KEY``, whose versions are ETags."""
 
 import base64
-import math
 import re
 from urllib.parse import unquote_to_bytes
 
@@ -127,11 +126,8 @@ def _ttl(request: Request) -> float | None:
     text = parameters(request).get("ttl")
     if text is None:
         return None
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = parse_duration(text) or math.nan
-    if not 0 < seconds < math.inf:
+    seconds = parse_duration(text)
+    if seconds is None or seconds <= 0:
         raise BadRequestError(f"ttl must be a number of seconds above 0, or a duration such as 30m, got {text!r:.40}")
     return seconds
 

@@ -102,7 +102,7 @@ def test_a_duration_has_units(text, seconds):
     assert parse_duration(text) == Duration().convert(text, None, None) == seconds
 
 
-@pytest.mark.parametrize("text", ["", "m", "30M", "-1s", "1h30", "1y", "1..5s", "1e3s"])
+@pytest.mark.parametrize("text", ["", "m", "30M", "-1s", "1h30", "1y", "1..5s", "1e3s", "nan", "inf"])
 def test_other_text_is_no_duration(text):
     assert parse_duration(text) is None
     with pytest.raises(click.BadParameter, match="such as 500ms"):
@@ -113,9 +113,9 @@ def test_a_plain_number_has_the_unit_of_its_option():
     assert [Duration("d").convert(text, None, None) for text in ("30", "36h", "1e1")] == [30, 1.5, 10]
 
 
-def test_a_retention_needs_a_unit():
-    assert duration_s(check_duration("feed", "1h30m")) == 5400
-    for wrong in ("24", "500ms", "53w"):
+def test_a_retention_is_a_duration_like_any_other():
+    assert [duration_s(check_duration("feed", given)) for given in ("1h30m", "5400", 5400)] == [5400] * 3
+    for wrong in ("0", "500ms", "53w", "nan", True):
         with pytest.raises(ConfigError, match="from 1s to 365d"):
             check_duration("feed", wrong)
 
