@@ -69,7 +69,7 @@ def test_a_command_warns_of_a_variable_and_still_runs(node, run, monkeypatch):
 def test_a_tilde_is_the_home_directory_in_every_source(home):
     (home / "node.toml").write_text('data = "~/data"\n')
     settings = load({}, environ={"DYNAFAST_CONFIG": "~/node.toml", "DYNAFAST_CERTS": "~/certs"})
-    assert (settings.node.data, settings.node.keys) == (home / "data", home / "certs")
+    assert (settings.node.data, settings.node.certs) == (home / "data", home / "certs")
     assert settings.sources["data"].value == str(home / "data")
     assert load({"data": "~/other"}, environ={}).node.data == home / "other"
     assert load({"data": "~no-such-user"}, environ={}).node.data == Path("~no-such-user")
