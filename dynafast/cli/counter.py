@@ -19,7 +19,7 @@ _window_option = click.option(
 def counter() -> None:
     """Add to, read and reset counters.
 
-    A counter takes increments on both sides of a partition, and counts each of them once. It is stored in the items of
+    A counter takes increments on both sides of a split, and counts each of them once. It is stored in the items of
     its KEY.
     """
 

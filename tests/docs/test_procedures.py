@@ -1,4 +1,4 @@
-"""The procedures of membership.md and disasters.md, on machines with two workers, under load, with the feed on.
+"""The procedures of membership.md, storage.md and disasters.md, on machines with workers, with the feed on.
 
 Each page's procedures follow one another on one cluster, since starting processes takes most of the time.
 """
@@ -60,9 +60,10 @@ def await_status(machines, text):
 def test_membership(tmp_path):
     page = Page("membership.md")
     with Machines(tmp_path) as machines:
-        for name in ("m1", "m2", "m3"):
-            machines.serve(f"dynafast serve --workers 2 --name {name}")
+        machines.serve("dynafast serve --workers 2 --name m1")
         before = filled(machines)
+        with under_load(machines, "grow"):
+            grow(machines, page)
         monitoring = Page("monitoring.md")
         for part in ("dynafast status", "dynafast check"):
             machines.run(monitoring.command(part))
@@ -71,6 +72,13 @@ def test_membership(tmp_path):
                 procedure(machines, page)
         machines.assert_whole(before)
     assert page.unused == []
+
+
+def grow(machines, page):
+    command = page.command("--name m2")
+    for name in ("m2", "m3"):
+        machines.serve(command.replace("m2", name))
+        machines.settle()
 
 
 def replace_a_machine(machines, page):
@@ -135,6 +143,36 @@ def remove(machines, page):
     command = page.command("dynafast remove")
     assert "nodes: m3-0 m3-1" in machines.run(command)
     machines.run(command)  # a script may repeat it
+
+
+def test_a_customer_is_erased_from_disks_and_backups(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    page = Page("storage.md")
+    erased, kept = os.urandom(64), os.urandom(64)
+
+    def files_with(value):
+        """Look for the middle of the value, since compression may change its ends."""
+        files = [path for path in tmp_path.rglob("*") if path.is_file() and path.name != "RESERVE"]
+        return {path.relative_to(tmp_path).parts[0] for path in files if value[16:48] in path.read_bytes()}
+
+    with Machines(tmp_path / "machines") as machines:
+        for name in ("m1", "m2", "m3"):
+            machines.serve(f"dynafast serve --workers 1 --name {name}")
+        machines.settle()
+        with machines.client() as client:
+            for prefix, value in (("customer/17/", erased), ("customer/170/", kept)):
+                client.put(f"{prefix}profile", value)
+                client.atomic.put(f"{prefix}balance", value)
+                client.sorted_map(f"{prefix}orders")["first"] = value
+                client.counter(f"{prefix}visits").add()
+        machines.run("dynafast backup backups/")
+        assert files_with(erased) == {"machines", "backups"}
+        for part in ("delete", "check", "compact", "backup"):
+            machines.run(page.command(part))
+        with machines.client() as client:
+            assert [client.counter(f"customer/{id}/visits").value() for id in (17, 170)] == [0, 1]
+    assert files_with(erased) == set()
+    assert files_with(kept) == {"machines", "backups"}
 
 
 def test_a_departure_continues_once_space_is_freed(tmp_path):

@@ -19,10 +19,10 @@ _AddingAndReading = CounterSteps[tuple[Added, View]]
 
 
 class Counter:
-    """A counter that takes writes in a partition, from `Client.counter`. It holds no data and no connection.
+    """A counter that takes writes in a split, from `Client.counter`. It holds no data and no connection.
 
     An increment that was acknowledged counts once, a refused one never, and one that raised `WriteUncertainError` at
-    most once. All methods raise `RefusedError` with the code ``wrong-type`` if the key has other items.
+    most once. A client's first call raises `RefusedError` with the code ``wrong-type`` if the key has other items.
     """
 
     def __init__(self, series: Series, run: Runs) -> None:

@@ -154,7 +154,7 @@ def is_new(listed: set[Address], item: Address) -> bool:
 def is_orphan(value: bytes | None) -> bool:
     """Whether the entries that were read before this value of their item can be deleted, without a fence.
 
-    The writer of an entry requires a version of the item that is not 0. Once nothing is stored, that version has passed.
+    The writer of an entry requires a version of the item that is not 0. Once nothing is stored, that has passed.
     """
     return value is None
 
