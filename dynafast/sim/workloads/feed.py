@@ -217,7 +217,7 @@ def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
 
     def tracked(polls: FeedPolls) -> int:
         cluster = polls.cluster
-        hosts = min(_fewest_hosts(cluster, holders) for holders in cluster.view.holders)
+        hosts = min(_fewest_hosts(cluster, holders) for holders in set(cluster.view.holders))
         lost = {entry.host for entry in cluster.membership.entries.values() if not entry.member}
         if polls.log is not None and polls.log.floor != LOG_START:
             lost.add(cluster.own.host)
