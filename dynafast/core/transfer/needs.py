@@ -34,6 +34,7 @@ class Needs:
     def is_outdated(self, transfer: Transfer) -> bool:
         """Whether the seat of *transfer* is taken, or its giver or a donor is gone, whose seats must be claimed."""
         nodes = transfer.donors if transfer.giver is None else [transfer.giver]
+        # `Seating` checks this again before it serves a seat. Here it saves the comparisons that would come first.
         is_taken = transfer.seat is not None and self._cluster.seats.is_taken(transfer.seat)
         return is_taken or not all(map(self._cluster.membership.is_member, nodes))
 
