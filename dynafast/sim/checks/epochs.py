@@ -26,6 +26,8 @@ Tombstone = tuple[bytes, bytes, bytes]  # the id of a node, an object key, and t
 class EpochWatch:
     """Compares the requests that nodes have granted with the GC epoch in which they arrived."""
 
+    ops = _STEPS.union(EPOCH_AT)
+
     def __init__(self) -> None:
         self._verified: dict[Tombstone, int] = {}  # the epoch in which the node first confirmed that it has each
 

@@ -21,6 +21,25 @@ def states(host: Host, key: bytes, *, synced: bool = True) -> list[Record] | Non
     return [Record() if data is None else record_of(data) for data in stored]
 
 
+def rests(host: Host, key: bytes, since_ns: int) -> bool:
+    """Whether an object or an entry of the metadata has stayed the same on a machine's disk since a time."""
+    return host.disk.changed_ns.get(key, -1) < since_ns
+
+
+def resting(host: Host, key: bytes, since_ns: int) -> Record | None:
+    """Return the record that a machine has had all the time since *since_ns*, which is empty if it has none.
+
+    Return None if it has changed, or is corrupt. Then nobody can tell which record a request has met.
+    """
+    if not rests(host, key, since_ns):
+        return None
+    try:
+        data = host.disk.present(key)
+    except CorruptRecordError:
+        return None
+    return Record() if data is None else record_of(data)
+
+
 def lacks(host: Host, key: bytes, dots: list[Dot], *, synced: bool = True) -> bool:
     """Whether a machine's record of an object key misses one of *dots*, or with *synced* might after a power cut."""
     return any(not covers(context_of(record), dots) for record in states(host, key, synced=synced) or ())

@@ -50,9 +50,11 @@ def _is_touch(put: Served) -> bool:
 class MarginWatch:
     """Follows the writes of all disks of a cluster, and the responses of its nodes."""
 
-    def __init__(self, sim: SimulatedCluster) -> None:
+    ops = (Op.PUT, Op.CHANGE, Op.GET_FOR_UPDATE, Op.GC_VERIFY)
+
+    def __init__(self, sim: SimulatedCluster, ownership: Ownership) -> None:
         self._sim = sim
-        self._ownership = Ownership(sim)
+        self._ownership = ownership
         self._votes = VoteWatch(sim)
         self._expiry = ExpiryWatch(sim, self._ownership)
         self._legacies: dict[tuple[int, int], list[Legacy]] = {}  # by partition and seat

@@ -40,6 +40,16 @@ def own_entry(host: Host, *, synced: bool = False) -> bytes | None:
     return read(Family.META, ENTRY + host.id)
 
 
+def own_seats(host: Host, partition: int) -> int:
+    """Return the seats of a partition that the stored entry of a machine's node lists, as bits."""
+    return _seat_bits(own_entry(host)).get(partition, 0)
+
+
+@lru_cache(maxsize=1024)
+def _seat_bits(data: bytes | None) -> dict[int, int]:
+    return {partition: sum(1 << seat for seat in seats) for partition, seats in seats_in(data).items()}
+
+
 def synced_epoch(host: Host) -> int:
     """Return the GC epoch that a machine would have after a power cut."""
     return int.from_bytes(host.disk.last_synced(Family.META, EPOCH) or b"", "big")

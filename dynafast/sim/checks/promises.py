@@ -47,6 +47,8 @@ PROMISES: dict[Op, Condition] = {
 class PromiseWatch:
     """Compares the responses of nodes with what their disks have synced."""
 
+    ops = (*PROMISES, Op.FEED, Op.FETCH)
+
     def requested(self, request: Served) -> None:
         """See `TrafficListener`. Raises ViolationError."""
         if request.op is Op.PROPOSE:
@@ -57,6 +59,7 @@ class PromiseWatch:
         if response[0] == Op.ERROR or not request.host.disk.unsynced_bytes:
             return
         if request.op is Op.FEED:
+            _check_position(request, response[2]["position"])
             _check_position(request, response[2]["head"])
         elif request.op is Op.FETCH:
             if request.fields[0].startswith(ATOMIC_PREFIX):

@@ -22,6 +22,8 @@ DENIALS = ("unavailable", "no-seat", "store-error")  # errors of a leader that s
 class ProposalWatch:
     """Follows each PROPOSE and each CHANGE that a node receives."""
 
+    ops = (Op.PROPOSE, Op.CHANGE)
+
     def __init__(self, sim: SimulatedCluster) -> None:
         self._sim = sim
         self._copies: Counter[bytes | None] = Counter()  # write id -> how many requests have carried it

@@ -12,6 +12,8 @@ MISUNDERSTOOD = frozenset({"bad-request", "unknown-op"})
 class ProtocolWatch:
     """Fails at an error that blames the sender of a request. The sender would often retry, and so hide the bug."""
 
+    ops = frozenset(Op)
+
     def requested(self, request: Served) -> None:
         """See `TrafficListener`."""
 

@@ -82,6 +82,7 @@ class Aim:
         self._responses = {op for op in Op if f"{op.name} response" in steps}
         self._probes = steps & PROBES.keys()  # those that have not been reached yet
         self._counts: Counter[str] = Counter()
+        self.ops = set(Op) if self._probes else self._requests | self._responses
 
     def requested(self, request: Served) -> None:
         """See `TrafficListener`."""

@@ -8,6 +8,7 @@ replaced by an old copy of itself.
 import copy
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from random import Random
 
 from dynafast._ext.checksum import try_unseal, unseal
@@ -24,6 +25,7 @@ _LOCAL_SIZE = 25  # actor, boot, counter, number of hints; then come the ids of 
 Audit = Callable[[Family, bytes, bytes | None, bytes | None], None]
 
 
+@lru_cache(maxsize=4096)
 def stored_as(key: bytes) -> bytes:
     """Return the object key under which nodes store *key*."""
     return object_key(position_of(key), key)
@@ -63,6 +65,8 @@ class Disk(MemoryStore):
         tampered: whether a record was removed behind the node's back.
         recovered: whether the next check finds the corrupt file readable again.
         ever: every object key that has been written.
+        now: returns the virtual time.
+        changed_ns: when each object and each entry of the metadata was last written, deleted or rolled back.
         away: called at each read of the request path; returns whether the object is on the medium alone.
         watch: called with the key of each object that a write has changed.
         audit: called for each object or metadata entry that a write has changed, with its family, its key, and its
@@ -76,6 +80,8 @@ class Disk(MemoryStore):
         self.full = False
         self.reserve = 0
         self.unreadable = False
+        self.now: Callable[[], int] = lambda: 0
+        self.changed_ns: dict[bytes, int] = {}
         self.away: Callable[[], bool] = lambda: False
         self.watch: Callable[[bytes], None] = lambda _key: None
         self.audit: Audit | None = None
@@ -124,6 +130,8 @@ class Disk(MemoryStore):
         if family is Family.OBJECTS:
             self.ever.add(key)
             self._changed.add(key)
+        if family is not Family.MERKLE:
+            self.changed_ns[key] = self.now()
         super()._set(family, key, stored)
 
     def take_changed(self) -> set[bytes]:
@@ -228,15 +236,15 @@ class Disk(MemoryStore):
         except (CorruptRecordError, ValueError):
             return None
 
-    def object_keys(self) -> list[bytes]:
-        """Return all object keys, in order."""
-        return list(self._keys[Family.OBJECTS])
+    def object_keys(self, start: bytes = b"", end: bytes | None = None) -> list[bytes]:
+        """Return the object keys from *start* on and below *end*, in order."""
+        keys = self._keys[Family.OBJECTS]
+        return keys[bisect_left(keys, start) : None if end is None else bisect_left(keys, end)]
 
     def objects(self, start: bytes = b"", end: bytes | None = None) -> dict[bytes, bytes]:
         """Return the intact objects from the key *start* on and below *end*, as last written."""
-        keys, stored = self._keys[Family.OBJECTS], self._stored[Family.OBJECTS]
-        inside = keys[bisect_left(keys, start) : None if end is None else bisect_left(keys, end)]
-        return {key: data for key in inside if (data := _intact(key, stored[key])) is not None}
+        stored = self._stored[Family.OBJECTS]
+        return {key: data for key in self.object_keys(start, end) if (data := _intact(key, stored[key])) is not None}
 
     # ---- corruption and copies
 
@@ -307,6 +315,7 @@ class Disk(MemoryStore):
         twin.capacity = None
         twin.away = lambda: False
         twin.audit = None
+        twin.changed_ns = dict(self.changed_ns)
         twin.ever, twin._changed = set(self.ever), set()
         twin._stored = {family: dict(entries) for family, entries in self._stored.items()}
         twin._keys = {family: list(keys) for family, keys in self._keys.items()}

@@ -1,7 +1,7 @@
 """Shows listeners each request that a node receives, and the response that it sends."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any, Protocol
@@ -10,7 +10,7 @@ from dynafast._ext.codec import FrameReader, loads
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.network import REDIS_CLIENTS
 
 _OPS = {op.value: op for op in Op if op.roles}  # the requests
@@ -18,7 +18,7 @@ _RESPONSES = {op: (Op[op.response], Op.ERROR) for op in _OPS.values()}
 LENGTH_BYTES = 4  # with which a frame begins
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Served:
     """A request that the node on *host* has received at *end*.
 
@@ -38,9 +38,19 @@ class Served:
     epoch: int
     is_alone: bool
 
+    @property
+    def asker(self) -> Host | None:
+        """The machine whose node has sent the request, or None if a client has."""
+        sender = self.end.far.owner
+        return sender.host if isinstance(sender, Process) else None
+
 
 class TrafficListener(Protocol):
     """Is told of requests and responses."""
+
+    @property
+    def ops(self) -> Collection[Op]:
+        """The requests that it wants to hear of."""
 
     def requested(self, request: Served) -> None:
         """A node is about to handle a request."""
@@ -53,7 +63,7 @@ class Traffic:
     """Decodes what passes the connections that nodes have accepted, except those of Redis clients."""
 
     def __init__(self, listeners: list[TrafficListener]) -> None:
-        self.listeners = listeners
+        self._listeners = {op: [one for one in listeners if op in one.ops] for op in _OPS.values()}
         self._readers: defaultdict[int, FrameReader] = defaultdict(FrameReader)  # by the number of the sending end
         # By the number of the node's end, and the request's id. A coordinator that asks a peer again uses the same id.
         self._in_flight: dict[tuple[int, int], list[Served]] = {}
@@ -71,7 +81,7 @@ class Traffic:
                 request = Served(host, end, _OPS[number], fields, host.world.now, writes, epoch, len(messages) == 1)
                 self._latest = request
                 self._in_flight.setdefault((end.number, id), []).append(request)
-                for listener in self.listeners:
+                for listener in self._listeners[request.op]:
                     listener.requested(request)
 
     def handled(self) -> None:
@@ -86,7 +96,7 @@ class Traffic:
         for message in self._readers[end.number].feed(data):
             if message[1]:  # a HELLO and the notice of a shutdown have the id 0
                 request = self._take_request(end, message)
-                for listener in self.listeners:
+                for listener in self._listeners[request.op]:
                     listener.responded(request, message)
 
     def _take_request(self, end: End, response: list[Any]) -> Served:

@@ -41,6 +41,8 @@ def second_cluster(first: Simulation, name: str, **options: Any) -> Simulation:
     usual.lease_users = 0
     usual = replace(usual, single_faults=(), aims=(), repairs=True)
     second = Simulation(replace(usual, **options), first.world, name)
+    if first.traffic is not None:
+        second.watch_margin()
     second.set_up()
     return second
 
