@@ -18,6 +18,6 @@ def respond(scan, cursor, load):
 @pytest.mark.parametrize("load", [0, 2, 34, 50, 60])
 def test_a_scan_that_resumes_among_the_items_of_one_key_reaches_the_end(load):
     first, second = (cursor_at(CLUSTER, 0, bytes(8) + item) for item in (b"a", b"b"))
-    scan = Scan(CLUSTER, b"", first, packed=True, local=False)
+    scan = Scan(CLUSTER, b"", first, None, packed=True, local=False)
     respond(scan, second, 100)
     assert any(respond(scan, None, load).next is None for _ in range(2000))

@@ -103,8 +103,12 @@ def test_a_malformed_state_from_an_agreement_counts_as_none(monkeypatch, malform
         monkeypatch.setattr(reads, "atomic_state", lambda _register: malformed)
     states = []
     for host in stage.hosts:
+        view = host.node.cluster.view
         host.node.runner.component(reads.FeedReads).read(
-            [ATOMIC_PREFIX + b"lock"], host.node.cluster.view, host.node.cluster.view.quorums.agrees, states.extend
+            [ATOMIC_PREFIX + b"lock"],
+            view,
+            lambda votes, hosts, _partition, view=view: view.quorums.agrees(votes, hosts),
+            states.extend,
         )
     stage.sim.wait(lambda: None if len(states) == 3 else "the reads are in flight", invariant="progress")
     assert [state and state[1] for state in states] == [b"holder" if malformed is None else None] * 3
