@@ -89,11 +89,14 @@ cdef class HotRecords:
     cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored, uint64_t *digest=*) except -1
     cdef bint has(self, bytes key, uint32_t epoch, uint64_t digest) except -1
     cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch, uint64_t digest) except -1
+    cdef int note_absent(self, bytes key) except -1
+    cdef int warm(self, list keys) except -1
     cdef int forget(self, bytes key) except -1
     cdef int expect(self, bytes key, uint32_t epoch) except -1
     cdef bint expects(self, bytes key, uint32_t epoch) except -1
     cdef int arrive(self, bytes key, bytes stored, uint32_t epoch) except -1
     cdef int depart(self, bytes key) except -1
+    cdef Cell *_first_cell(self, uint64_t hash) noexcept
     cdef Cell *_cell(self, uint64_t hash, const uint8_t *key, Py_ssize_t size) noexcept
     cdef bint _grow(self, Shard *shard) noexcept
     cdef void _kill(self, Cell *cell) noexcept

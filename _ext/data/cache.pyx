@@ -27,6 +27,9 @@ from dynafast._ext.data.positions cimport leading_position
 
 cimport cython
 
+cdef extern from *:
+    void __builtin_prefetch(const void *address) nogil
+
 cdef enum:
     SMALL = 0                       # the queues
     MAIN = 1
@@ -43,6 +46,8 @@ cdef enum:
     SHARD_BITS = 16                 # of a hash, the low ones choose the shard, the others the cell
     CELLS_FIRST = 16
     PROBES_MAX = 256                # a key that would lie further from its cell is not kept: clients choose the keys
+    LINE_BYTES = 64                 # that the CPU loads at a time
+    WARMED_BYTES = 256              # of an item, which is all of a small record
     GHOST_BYTES = 256               # one ghost for so much capacity
 
 cdef enum:                          # what `_recycle` does with the live items of a segment
@@ -135,7 +140,7 @@ cdef class HotRecords:
     cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored, uint64_t *digest=NULL) except -1:
         """Point *stored* at the bytes of a key and count the use; return False if there are none of this *epoch*.
 
-        The bytes are valid until the cache is changed. They are empty for a guest that the store does not have.
+        The bytes are valid until the cache is changed. They are empty if the store has no record.
         *digest* is set too, except for a guest.
         """
         cdef Py_ssize_t key_size = len(key)
@@ -212,6 +217,33 @@ cdef class HotRecords:
         self._shrink()
         return 0
 
+    cdef int note_absent(self, bytes key) except -1:
+        """Do as `forget` for a key whose record was deleted. If it is cached, it stays so, with no bytes."""
+        cdef Cell *cell = self._cell(leading_position(key), _chars(key), len(key))
+        if cell == NULL or cell.item == NULL:
+            return self.forget(key)
+        if self.digests.size > 0:
+            self.digests.forget(key)
+        if self.guests:
+            self.guests.pop(key, None)
+        cell.item.digest = 0
+        cell.item.size = 0
+        cell.item.uses = 0
+        return 0
+
+    cdef int warm(self, list keys) except -1:
+        """Have the CPU load what lookups of *keys* will read, so that they do not wait for memory in turn."""
+        cdef Cell *cell
+        cdef Py_ssize_t offset
+        for key in keys:
+            __builtin_prefetch(self._first_cell(leading_position(<bytes?>key)))
+        for key in keys:
+            cell = self._first_cell(leading_position(<bytes>key))
+            if cell != NULL and cell.item != NULL:
+                for offset in range(0, WARMED_BYTES, LINE_BYTES):
+                    __builtin_prefetch(<uint8_t *>cell.item + offset)
+        return 0
+
     cdef int forget(self, bytes key) except -1:
         """Drop a key's record, its guest and its digest, if they are there."""
         cdef Py_ssize_t key_size = len(key)
@@ -252,6 +284,11 @@ cdef class HotRecords:
         return 0
 
     # ---- the index
+
+    cdef Cell *_first_cell(self, uint64_t hash) noexcept:
+        """Return the cell at which the search for a key begins; NULL if its shard has none."""
+        cdef Shard *shard = &self.shards[hash & self.shard_mask]
+        return NULL if shard.cells == NULL else &shard.cells[(hash >> SHARD_BITS) & shard.mask]
 
     cdef Cell *_cell(self, uint64_t hash, const uint8_t *key, Py_ssize_t size) noexcept:
         """Return the cell of a key, else the free one that it would get, else NULL."""
