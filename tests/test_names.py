@@ -10,7 +10,7 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 454),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 452),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
     (r"folders?", "directory", 250),
@@ -24,7 +24,7 @@ RETIRED = [
     (r"rooms?", "layer, budget, free space", 137),
     (r"withdr[ae]wn?s?", "revoke", 50),
     (r"fencing numbers?", "fencing token", 1),
-    (r"stor(y|ies)", "scenario", 179),
+    (r"stor(y|ies)", "scenario", 175),
     (r"broken rules?", "injected bug", 4),
     (r"live page", "dashboard", 2),
     (r"c[ao]mes? to rest", "converge", 12),

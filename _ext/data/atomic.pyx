@@ -383,7 +383,6 @@ cdef Record _record(uint64_t promise, uint64_t ballot, uint64_t time, const Vers
         record.entry_count = 2
     if version != NULL:
         record.keep(version)
-    record.last = UINT64_MAX                # it goes by an agreed round alone
     return record
 
 

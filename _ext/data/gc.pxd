@@ -1,4 +1,4 @@
-"""Deletion of expired records and tombstones. See ``_ext/data/gc.pyx``."""
+"""Drops expired values, and deletes garbage. See ``_ext/data/gc.pyx``."""
 
 from libc.stdint cimport uint64_t
 
@@ -18,8 +18,7 @@ cdef class GarbageCollector:
     cdef object disk
     cdef readonly ExpiryIndex index
     cdef readonly dict reaped       # object key -> (digest, actors or None)
-    cdef readonly uint64_t over     # records that are to go by this timestamp are deleted, and not merged again
-    cdef readonly uint64_t expired  # records deleted for that reason
+    cdef readonly uint64_t over     # the sweep takes the values for expired that end by this timestamp
     cdef int track(self, bytes object_key, Record held, Record record) except -1
     cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed, int budget) except -1
     cdef int _write(self, object batch, list expired, list later, list hints) except -1

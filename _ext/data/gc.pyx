@@ -1,6 +1,6 @@
-"""Garbage collection on one node: deletes expired records, and the tombstones that all members have agreed to drop.
+"""Garbage collection on one node: drops expired values, and deletes the records that all members have agreed to drop.
 
-May not: decide that a tombstone can go. All members must agree to that (`dynafast.core.gc`).
+May not: decide that a record can go. All members must agree to that (`dynafast.core.gc`).
 """
 
 from dynafast.errors import CorruptRecordError
@@ -13,24 +13,14 @@ from libc.stdint cimport UINT64_MAX
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Cursor
 from dynafast._ext.data.atomic cimport accepted
-from dynafast._ext.data.hints cimport node_id
-from dynafast._ext.data.reaping cimport HINT, NOTHING, OTHER, SAME, has_atomic_value, look_up
-from dynafast._ext.data.record cimport (
-    RETRY_MS,
-    SOON_MS,
-    Local,
-    gc_due,
-    gone_at,
-    load_stored,
-    stored_bytes,
-    without_expired_values,
-)
+from dynafast._ext.data.reaping cimport HINT, NOTHING, OTHER, SAME, has_atomic_value, has_expired_values, look_up
+from dynafast._ext.data.record cimport RETRY_MS, Local, gc_due, load_stored, stored_bytes, without_expired_values
 from dynafast._ext.data.records cimport COST_SIZE, NONE
 
 cdef enum:
     COST_MAX = 192                  # of one step, in records; a page of large values takes several steps
     REAPED_MAX = 16384              # remembered records of those that agreed rounds took away
-    MARKER_REVIEW_MS = 86_400_000   # how often the sweep looks at a rank marker
+    FUTURE_REVIEW_MS = 86_400_000   # how often the sweep looks at garbage whose rank lies in the future
 
 STEP_COST = COST_MAX
 HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = NOTHING, SAME, OTHER, HINT
@@ -55,33 +45,31 @@ cdef bint _is_expiry_step(bytes object_key, Record held, Record record) except -
     return accepted(record) == accepted(held) or not has_atomic_value(object_key, record)
 
 
-cdef inline bint _is_marker(Record record, uint64_t now) noexcept:
+cdef inline bint _is_ranked_ahead(Record record, uint64_t now) noexcept:
     """Whether a record has no value left, but must stay for long, because a wrong clock has ranked it in the future."""
     return record.expiry() <= now and record.top_stamp() > now + ms_to_time(RETRY_MS)
 
 
-cdef uint64_t _next_review(Record marker, uint64_t now) noexcept:
-    """Return when to look at a marker again. Each write of its key adds an index item, and a review merges them."""
-    cdef uint64_t period = ms_to_time(MARKER_REVIEW_MS)
-    return min(marker.top_stamp(), now - now % period + period)
+cdef uint64_t _next_review(Record record, uint64_t now) noexcept:
+    """Return when to look at such a record again. Each write of its key adds an item, and a review merges them."""
+    cdef uint64_t period = ms_to_time(FUTURE_REVIEW_MS)
+    return min(record.top_stamp(), now - now % period + period)
 
 
-cdef int _put_marker(object batch, bytes object_key, Record record, const Local *local, uint64_t now) except -1:
-    """Add to *batch* that a record loses its expired values. The deletion makes the store erase their bytes."""
-    cdef Record marker = without_expired_values(record, now)
-    if marker.expiry() != record.expiry() and marker.hash() == record.hash():
-        batch.delete(_OBJECTS, object_key)
-        batch.put(_OBJECTS, object_key, stored_bytes(marker, local))
-    return 0
+cdef uint64_t _next_look(bytes object_key, Record record, uint64_t filed, uint64_t now, object offer) except? 0:
+    """Offer a record if it is due. Return when to look at it again: NEVER, a timestamp, or 0 for a candidate."""
+    cdef uint64_t due = gc_due(record)
+    if _is_ranked_ahead(record, now):
+        return _next_review(record, now)
+    return due if due > now else offer(object_key, record, filed)
 
 
 @cython.final
 cdef class GarbageCollector:
-    """Deletes records, and keeps hints and trees consistent with that.
+    """Drops values and deletes records, and keeps hints and trees consistent with that.
 
     Attributes:
-        over: the timestamp up to which expired records are deleted.
-        expired: how many records were deleted because they had expired.
+        over: the timestamp up to which the sweep takes values for expired.
         reaped: object key -> (digest, actors) of what agreed rounds took away last. *actors* are those whose context
             entries went; None: the whole record went.
     """
@@ -113,9 +101,10 @@ cdef class GarbageCollector:
     def sweep(self, uint64_t now, offer not None, int budget=COST_MAX):
         """Look at the next few records that the index lists for the timestamp *now*; return whether there were any.
 
-        Deletes those that have expired. Calls ``offer(object key, record, time of its item)`` for those that need an
-        agreement: they have no valid value by now, or too long a context. It returns when to offer the record again;
-        0: it becomes a candidate, which `review` offers with the time NEVER. A step reads up to *budget* small records.
+        Calls ``offer(object key, record, time of its item)`` for those that have no valid value by now, or too long a
+        context. It returns when to offer the record again; 0: it becomes a candidate, which `review` offers with the
+        time NEVER. No candidate keeps the expired values of an ordinary key: markers take their place, and the record
+        is then offered once more. A step reads up to *budget* small records.
         """
         items = self._due_items(now, budget)
         if items is None:
@@ -140,9 +129,7 @@ cdef class GarbageCollector:
         cdef Record record = self.records.cached(object_key, self.records.partition_of(object_key), &local, borrow=True)
         if record is None or record.entry_count == 0:
             return False
-        if gc_due(record) == UINT64_MAX:
-            return record.last == UINT64_MAX
-        return time == 0 and gc_due(record) > 0
+        return gc_due(record) == UINT64_MAX or (time == 0 and gc_due(record) > 0)
 
     def review(self, bytes after not None, uint64_t now, offer not None, unlisted=None):
         """Offer the next few candidates again, as `sweep` does, and forget those that are gone.
@@ -175,11 +162,11 @@ cdef class GarbageCollector:
         """
         cdef Record record
         cdef Local local
-        cdef uint64_t filed, time, last
+        cdef uint64_t filed, time
         cdef Py_ssize_t cost = 0
-        cdef int i
         cdef list expired = [], later = [], candidates = [], left = [], hints = []
         batch = Batch(frees_space=True)
+        self.records.hot.warm([key for key, filed in items if not timed or filed <= now])
         for key, filed in items:
             if timed and filed > now:
                 later.append((key, filed))
@@ -193,29 +180,25 @@ cdef class GarbageCollector:
             except CorruptRecordError:      # whatever replaces it is indexed again
                 continue
             if record is None:
+                self.records.hot.forget(key)
                 continue
             cost += record.value_bytes() // COST_SIZE
-            last, time = gone_at(record.last), gc_due(record)
-            if last <= now:                 # its hints go too, since their targets no longer need it
-                expired.append((key, record))
-                batch.delete(_OBJECTS, key)
+            if not timed:
+                filed = UINT64_MAX
+            time = _next_look(key, record, filed, now, offer)
+            if has_expired_values(key, record, now) and (time == 0 or _is_ranked_ahead(record, now)):
+                record = without_expired_values(record, now)
+                data = stored_bytes(record, &local)
+                batch.put(_OBJECTS, key, data)
+                expired.append(key)
                 if local.hint_count:
-                    targets = [node_id(local.hints[i]) for i in range(local.hint_count)]
-                    hints += self.hints.put_removal(batch, key, targets)
-                continue
-            if _is_marker(record, now):
-                _put_marker(batch, key, record, &local, now)
-                self.records.hot.forget(key)
-                time = _next_review(record, now)
-            elif last < now + ms_to_time(SOON_MS):
-                time = last
-            elif time <= now:
-                time = offer(key, record, filed if timed else UINT64_MAX)
+                    hints += self.hints.put_size(batch, key, &local, len(data))
+                time = _next_look(key, record, filed, now, offer)
             if time == 0 and not (timed and self.index.is_candidate(key)):
                 candidates.append((key, self.index.label(key, record, now)))
-            if (time or timed) and min(time or last, last) != UINT64_MAX:
-                later.append((key, min(time or last, last)))
-        if not timed and items and candidates == items:
+            if 0 < time < UINT64_MAX:
+                later.append((key, time))
+        if not timed and items and candidates == items and not expired:
             return len(items)
         if not timed:
             self.index.put_reviewed(batch, page, items, left + candidates)
@@ -230,18 +213,19 @@ cdef class GarbageCollector:
         return len(left) + len(candidates)
 
     cdef int _write(self, object batch, list expired, list later, list hints) except -1:
-        """Write what `_examine` has found: *batch* deletes *expired* and their *hints*; *later* are new items."""
-        cdef Record nothing = Record.__new__(Record)
+        """Write what `_examine` has found: *batch* shrinks the keys *expired* and their *hints*; *later* are new items.
+
+        A marker has the digest of its value, so the trees stay as they are.
+        """
         cdef Py_ssize_t mark = self.journal.pending.size
-        for key, record in expired:
-            self.trees.update(self.records.partition_of(key), key, record, nothing)
         for key, time in later:
             self.journal.add_due(key, time)
         self.journal.write(batch, mark)
-        for key, _ in expired:
+        for key in expired:
             self.records.hot.forget(key)
-        self.expired += len(expired)
-        return self.hints.removed(hints)
+        self.records.expired += len(expired)
+        self.records.outdated += len(expired)
+        return self.hints.resized(hints)
 
     # ---- rounds
 
@@ -298,6 +282,7 @@ cdef class GarbageCollector:
         self.track(object_key, held, record)
         if actors is None:
             self._delete(object_key, mark)
+            self.records.expired += has_expired_values(object_key, held, UINT64_MAX - 1)
         else:
             self.journal.write(Batch([(_OBJECTS, object_key, stored_bytes(record, &local))]), mark)
             self.records.hot.forget(object_key)

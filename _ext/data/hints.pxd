@@ -16,6 +16,8 @@ cdef class Hints:
     cdef int add(self, bytes object_key, Record record, Local *local, uint64_t target) except -1
     cdef int replace(self, bytes target, bytes object_key, Record held, Local *local, object others) except -1
     cdef list put_removal(self, object batch, bytes object_key, object targets)
+    cdef list put_size(self, object batch, bytes object_key, const Local *local, Py_ssize_t size)
+    cdef int resized(self, list changes) except -1
     cdef int removed(self, list hints) except -1
     cdef list pointers(self, bytes object_key)
     cdef set keys_between(self, bytes start, bytes end)

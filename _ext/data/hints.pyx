@@ -4,7 +4,7 @@ A hint is a pointer ``target + object key`` in a column family of its own, toget
 part of the record. Both are written in one batch, so neither is ever there without the other.
 
 A hint ends in one of three ways: its target has merged the record (`Hints.end`), other nodes take the target's place
-(`Hints.redirect`), or the record itself is deleted because it has expired or is corrupt (`Hints.put_removal`).
+(`Hints.redirect`), or the record itself is deleted because it is corrupt (`Hints.put_removal`).
 
 May not: decide which hints are needed, or send anything.
 """
@@ -155,6 +155,25 @@ cdef class Hints:
                 batch.delete(_HINTS, id + object_key)
                 hints.append((id, int.from_bytes(size, "big")))
         return hints
+
+    cdef list put_size(self, object batch, bytes object_key, const Local *local, Py_ssize_t size):
+        """Add to *batch* that the hints of a record count with a new *size*. Once it is written, call `resized`."""
+        cdef list changes = []
+        cdef int i
+        for i in range(local.hint_count):
+            id = node_id(local.hints[i])
+            if (counted := _counted_size(self.disk, id + object_key)) is not None:
+                batch.put(_HINTS, id + object_key, (<object>size).to_bytes(4, "big"))
+                changes.append((id, size - counted))
+        return changes
+
+    cdef int resized(self, list changes) except -1:
+        """Count the sizes that `put_size` has returned."""
+        for target, change in changes:
+            if target in self.pending:
+                count, total = self.pending[target]
+                self.pending[target] = [count, max(0, total + change)]
+        return 0
 
     cdef int removed(self, list hints) except -1:
         """Stop counting the hints that `put_removal` has returned."""

@@ -30,11 +30,12 @@ from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.due cimport DueItems
 from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
 from dynafast._ext.data.reaping cimport has_atomic_value, newest_time
-from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, Record, gone_at
+from dynafast._ext.data.record cimport Record, expired_at
 from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     PAGE_ITEMS = 128
+    NARROWEST_MS = 4096             # the shortest span of time that a page has; a power of two
     UNINDEXED_MAX = 32 * 1024       # bytes of items that wait in memory and in the journal
     SPANS = 8                       # an item's page spans at most this fraction of the time until it is due
     GATHER_MS = 200                 # how long items that are due at once are gathered
@@ -62,14 +63,19 @@ cdef inline bytes _pointer(bytes object_key):
     return _POINTERS + _number(hash_bytes(object_key, 0))
 
 
+cdef inline uint64_t _end_of_span(uint64_t time) noexcept:
+    """Return the last timestamp of the narrowest span that has *time*."""
+    return time | (ms_to_time(NARROWEST_MS) - 1)
+
+
 cdef uint64_t _page_time(uint64_t due, uint64_t now) noexcept:
     """Return when to read the page of an item."""
-    cdef uint64_t narrowest = gone_at(0) + 1, span = narrowest
+    cdef uint64_t narrowest = ms_to_time(NARROWEST_MS), span = narrowest
     if due <= now:
         return now                  # not earlier: a scan from there would have to skip the pages deleted since
     while 2 * span <= (due - now) // SPANS:
         span *= 2
-    return gone_at(due) if span == narrowest else due - due % span
+    return _end_of_span(due) if span == narrowest else due - due % span
 
 
 cdef list _decode(const uint8_t *at, Py_ssize_t size):
@@ -153,7 +159,7 @@ cdef class ExpiryIndex:
 
     def is_pending(self, uint64_t time):
         """Whether the sweep may have yet to look at a record that has expired by the timestamp *time*."""
-        time = gone_at(time + ms_to_time(RETRY_EXPIRING_MS))     # a record outlasts the retries of its write
+        time = _end_of_span(time)
         return self.journal.earliest <= time or self.due.has_page(time)
 
     cdef tuple next_candidates(self, bytes after):
@@ -209,7 +215,7 @@ cdef class ExpiryIndex:
 
         Stored pages of earlier releases have 0, which stands for a tombstone of unknown age.
         """
-        cdef uint64_t expiry = record.expiry(), since = expiry or newest_time(record)
+        cdef uint64_t expiry = record.expiry(), since = expiry or max(min(expired_at(record), now), newest_time(record))
         cdef bint has_value = has_atomic_value(object_key, record) if is_atomic(object_key) else expiry > 0
         if expiry > now:
             return LONG_CONTEXT

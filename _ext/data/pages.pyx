@@ -147,7 +147,7 @@ cdef class PageMerger:
             if record is None:
                 self.corrupt.append(key)
             elif not held or key not in held:
-                if record.entry_count and not self.replica.is_over(record):
+                if record.entry_count:
                     fresh.append((key, record))
             elif held[key]:
                 known.append((key, record))

@@ -14,6 +14,7 @@ cdef enum Holds:                    # what a node has under a key, compared with
 
 
 cdef bint has_atomic_value(bytes object_key, Record record) except -1
+cdef bint has_expired_values(bytes object_key, Record record, uint64_t now) noexcept
 cdef Record look_up(Records records, bytes object_key, Local *local)
 cdef uint64_t newest_time(Record record) noexcept
 cdef uint64_t number_at(bytes numbers, Py_ssize_t index) except? 0

@@ -9,7 +9,7 @@ from dynafast.errors import CorruptRecordError
 from dynafast.storage.interface import Batch, Family
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t
+from libc.stdint cimport UINT64_MAX, uint8_t
 
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.atomic cimport Register, is_atomic, register_of
@@ -35,6 +35,11 @@ cdef bint has_atomic_value(bytes object_key, Record record) except -1:
     return register.value is not None or register.version > record.dots[0].time
 
 
+cdef bint has_expired_values(bytes object_key, Record record, uint64_t now) noexcept:
+    """Whether the record of an ordinary key has values, and all of them have expired by the timestamp *now*."""
+    return 0 < record.expiry() <= now and not is_atomic(object_key)
+
+
 cdef Record look_up(Records records, bytes object_key, Local *local):
     """Return the stored record of a key, or None. Raises StoreError.
 
@@ -44,8 +49,8 @@ cdef Record look_up(Records records, bytes object_key, Local *local):
     cdef Record record = records.cached(object_key, records.partition_of(object_key), local, borrow=False)
     records.hot.hits, records.hot.misses = hits, misses
     records.records_read += 1
-    if record is not None and record.entry_count:
-        return record
+    if record is not None:
+        return record if record.entry_count else None
     try:
         data = records.disk.get(object_key)
         return None if data is None else load_stored(data, local)
@@ -91,6 +96,7 @@ cdef tuple _compare(Records records, bytes object_key, uint64_t digest):
 def verify(Records records not None, list keys not None, bytes digests not None):
     """Return what this node `Holds` for each key of a page. Raises StoreError."""
     cdef Py_ssize_t i
+    records.hot.warm(keys)
     return bytes([_compare(records, keys[i], number_at(digests, i))[0] for i in range(len(keys))])
 
 
@@ -103,6 +109,7 @@ def reap(Trees trees not None, list keys not None, bytes digests not None):
     cdef Py_ssize_t i, mark
     cdef Record held
     cdef dict found = {}
+    records.hot.warm(keys)
     for i in range(len(keys)):
         holds, held = _compare(records, keys[i], number_at(digests, i))
         if holds == SAME:
@@ -113,8 +120,10 @@ def reap(Trees trees not None, list keys not None, bytes digests not None):
     for key, held in found.items():
         trees.update(records.partition_of(key), key, held, records.nothing)
     trees.journal.write(Batch([(_OBJECTS, key, None) for key in found], frees_space=True), mark)
-    for key in found:
-        records.hot.forget(key)
+    for key, held in found.items():
+        # The sweep will look for the key once more, and then need not read the store.
+        records.hot.note_absent(key)
+        records.expired += has_expired_values(key, held, UINT64_MAX - 1)
     return {key: (held.hash(), None) for key, held in found.items()}
 
 

@@ -67,25 +67,17 @@ cdef class Record:
         versions: ``(actor, counter, time, write_id, value)``, distinct dots, each covered by the context; a value of
             None is a tombstone. An optional sixth element has the names of the writes that the version replaced, an
             optional seventh the HLC timestamp at which the value expires, and an optional eighth its `marks`.
-        last: see below.
-
-    Attributes:
-        last: the timestamp after which nothing that the record has ever held can be seen or take effect any more;
-            0 for an empty record. It is the largest `last_of` of all versions that the record has or covers; NEVER if
-            one of them never expires. A node may drop the record then, without asking anybody
-            (docs/internals/architecture.md, "Repair").
 
     Raises:
         ValueError: an entry or a version is malformed or there twice, or the context does not cover a version.
     """
 
-    def __init__(self, context=(), versions=(), uint64_t last=UINT64_MAX):
+    def __init__(self, context=(), versions=()):
         cdef list entries = sorted(context, key=_actor)
         cdef list dots = sorted(versions, key=_dot)
         cdef Version version
         if self.entries != NULL:
             raise InvariantViolation("a record is immutable")
-        self.last = last if entries else 0
         self.allocate_entries(len(entries))
         self.allocate_dots(len(dots))
         for actor, counter, time in entries:
@@ -178,7 +170,6 @@ cdef class Record:
         result.allocate_dots(self.dot_count + other.dot_count)
         _join_entries(result, self, other)
         _join_dots(result, self, other)
-        result.last = max(self.last, other.last)
         return result
 
     cdef int relation(self, Record other) except -1:
@@ -381,7 +372,7 @@ cdef class Record:
         """
         gone = frozenset(actors)
         versions = [(*row, *more) for row, *more in zip(self.versions, self.replaced, self.expiries, self.marks)]
-        return Record([entry for entry in self.context if entry[0] not in gone], versions, self.last)
+        return Record([entry for entry in self.context if entry[0] not in gone], versions)
 
     def shown_at(self, uint64_t now):
         """Return the versions that a client sees at the timestamp *now*, as FOUND lists them.
@@ -391,6 +382,20 @@ cdef class Record:
         """
         cdef Py_ssize_t i
         return [_shown_row(self, &self.dots[i]) for i in range(self.dot_count) if self.shown(i, now)]
+
+
+cdef Record _copy(Record record):
+    """Return an equal record, which the caller may change before anybody else sees it."""
+    cdef Record result = Record.__new__(Record)
+    cdef Py_ssize_t i
+    result.allocate_entries(record.entry_count)
+    result.allocate_dots(record.dot_count)
+    for i in range(record.entry_count):
+        result.entries[i] = record.entries[i]
+    result.entry_count = record.entry_count
+    for i in range(record.dot_count):
+        result.keep(&record.dots[i])
+    return result
 
 
 cdef inline void _release(Record record) noexcept:

@@ -37,14 +37,10 @@ cdef int put_record(Buffer out, Record record) except -1:
     # Reserve space for the whole record at once, as if every head had its full size.
     reserve(
         out,
-        HEAD_MAX * (4 + 4 * record.entry_count)
+        HEAD_MAX * (3 + 4 * record.entry_count)
         + (12 * HEAD_MAX + ID_SIZE + REPLACED_MAX * NAME_SIZE) * record.dot_count + record.value_bytes(),
     )
-    if record.last == UINT64_MAX or record.entry_count == 0:
-        to = head_at(out.data + out.size, ARRAY, 2)
-    else:
-        to = head_at(out.data + out.size, ARRAY, 3)
-        to = head_at(to, UINT, record.last)
+    to = head_at(out.data + out.size, ARRAY, 2)
     to = head_at(to, ARRAY, <uint64_t>record.entry_count)
     for i in range(record.entry_count):
         to = head_at(to, ARRAY, 3)
@@ -101,10 +97,7 @@ cdef Record decode_record(bytes data):
         raise ValueError(f"not a record: {error}") from error
     record = _decode_usual(canonical.take())
     if record is None:
-        raise ValueError(
-            "a record is [[[actor, counter, time], ...], [[actor, counter, time, write id, value], ...]], perhaps with"
-            " a timestamp before these"
-        )
+        raise ValueError("a record is [[[actor, counter, time], ...], [[actor, counter, time, write id, value], ...]]")
     return record
 
 
@@ -195,19 +188,17 @@ cdef inline bint _read_names(Cursor *c, Version *to) noexcept:
 
 cdef bint _read_into(Record record, Cursor *source, bytes owner) except -1:
     """Fill a new record from the usual encoding (definite lengths); False if the input has another one."""
-    cdef uint64_t n, i, length, last = UINT64_MAX
+    cdef uint64_t n, i, length, ignored
     cdef Cursor cursor = source[0]          # a copy can stay in registers
     cdef Cursor *c = &cursor
     cdef Version *version
     cdef Entry *entry
     if not read_expect(c, ARRAY, &length):
         return False
-    if not (length == 2 or (length == 3 and read_uint(c, &last) and last != UINT64_MAX)):
+    # Releases up to 0.5.0 may put a timestamp first, at which they delete the record without an agreement.
+    if not (length == 2 or (length == 3 and read_uint(c, &ignored))):
         return False
-    if not read_expect(c, ARRAY, &n):
-        return False
-    record.last = last if n else 0
-    if n > <uint64_t>(c.end - c.at) or (n == 0 and last != UINT64_MAX):
+    if not read_expect(c, ARRAY, &n) or n > <uint64_t>(c.end - c.at):
         return False
     record.allocate_entries(<Py_ssize_t>n)
     for i in range(n):
@@ -227,6 +218,5 @@ cdef bint _read_into(Record record, Cursor *source, bytes owner) except -1:
         version.owner = NULL if version.size < 0 else <PyObject *>owner
         Py_XINCREF(version.owner)
         record.dot_count += 1
-        record.last = max(record.last, _outranked_at(version))      # releases up to 0.2 leave ranks out of it
     source[0] = cursor
     return True

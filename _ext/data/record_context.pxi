@@ -9,12 +9,12 @@ from dynafast._ext.xxh3 cimport hash_bytes, hash_under
 
 cdef enum:
     CONTEXT_FORMAT = 4
-    HEADER_SIZE = 17                # format, number of entries, number of names, `Record.last`
+    HEADER_SIZE = 17                # format, number of entries, number of names, and 8 bytes that only 0.5.0 reads
     RANKED_FORMAT = 5               # of a record with a floor or a touch
     RANKED_HEADER_SIZE = 33         # the header above, the floor, the latest touch
     NAMED_FORMAT = 6                # of a record in store format 5 with a floor, or a rank above its version's time
     NAMED_HEADER_SIZE = 49          # the header above, the name of the floor, the top stamp
-    PLAIN_FORMAT = 2                # of contexts that programs may have saved: no names, and no `Record.last`
+    PLAIN_FORMAT = 2                # of contexts that programs may have saved: it has no names
     PLAIN_HEADER_SIZE = 5           # format, number of entries
     ENTRY_SIZE = 24                 # actor, counter, time
     SEAL_SIZE = 8
@@ -78,7 +78,8 @@ cdef int put_sealed_context(Buffer out, Record record, bytes key, uint64_t seal,
     to[0] = CONTEXT_FORMAT
     store_be(to + 1, <uint64_t>record.entry_count, 4)
     store_be(to + 5, <uint64_t>names, 4)
-    store_be(to + 9, record.last, 8)
+    # With a lower number here, a node of 0.5.0 would delete the next record of the key without an agreement.
+    store_be(to + 9, UINT64_MAX, 8)
     if header >= RANKED_HEADER_SIZE:
         to[0] = RANKED_FORMAT
         store_be(to + 17, floor.stamp, 8)
@@ -150,12 +151,10 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
     cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(sealed)
     cdef Py_ssize_t i, entries = 0, names = 0, size = PyBytes_GET_SIZE(sealed) - SEAL_SIZE
     cdef Py_ssize_t header = -1
-    cdef uint64_t last = UINT64_MAX
     cdef Record record
     if size >= HEADER_SIZE and at[0] in (CONTEXT_FORMAT, RANKED_FORMAT, NAMED_FORMAT):
         header = _header_size(at[0])
         entries, names = <Py_ssize_t>load_be(at + 1, 4), <Py_ssize_t>load_be(at + 5, 4)
-        last = load_be(at + 9, 8)
     elif size >= PLAIN_HEADER_SIZE and at[0] == PLAIN_FORMAT:
         header, entries = PLAIN_HEADER_SIZE, <Py_ssize_t>load_be(at + 1, 4)
     if header < 0 or size != header + ENTRY_SIZE * entries + NAME_SIZE * names:
@@ -168,9 +167,6 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
         raise BadContextError(f"{_INVALID} (more than {SEALED_MAX} entries)")
     record = Record.__new__(Record)
     record.allocate_entries(entries)
-    record.last = last if entries else 0
-    if record.last >> 63 and record.last != UINT64_MAX:
-        raise BadContextError(f"{_INVALID} (a number is out of range)")
     if header >= RANKED_HEADER_SIZE:
         record.seen_top = record.seen_floor.stamp = min(load_be(at + 17, 8), _MARK_MAX)
         record.seen_floor.name = UINT64_MAX if record.seen_floor.stamp else 0

@@ -1,9 +1,7 @@
-# Part of record.pyx: when values expire, and when their records may be deleted. All times are HLC timestamps.
-
-from dynafast._ext.clock cimport ms_to_time
-
-cdef enum:
-    SWEEP_BITS = 12                 # expired records are swept every 2**12 ms
+# Part of record.pyx: when values expire, and what is left of them. All times are HLC timestamps.
+#
+# An expired value still hides the writes that it has replaced, and another node may have one of those. So its version
+# stays until all members agree, as a tombstone does. Only its bytes go before that, which leaves a *marker*.
 
 
 cdef inline bint _is_live(const Version *version, uint64_t now) noexcept:
@@ -11,58 +9,31 @@ cdef inline bint _is_live(const Version *version, uint64_t now) noexcept:
     return version.size >= 0 and (version.expiry == 0 or version.expiry > now)
 
 
-cdef uint64_t last_of(const Version *version) noexcept:
-    """Return when a write is over: it is invisible, no retry of it can take effect, and new writes rank above it.
-
-    That is NEVER for a value without TTL. The coordinator refuses later retries (`DotIssuer.is_late`).
-    """
-    if version.size < 0:
-        return max(version.time + ms_to_time(RETRY_MS), _outranked_at(version))
-    if version.expiry == 0:
-        return UINT64_MAX
-    return max(version.expiry, version.time + ms_to_time(RETRY_EXPIRING_MS), _outranked_at(version))
-
-
-cdef inline uint64_t _outranked_at(const Version *version) noexcept:
-    """Return from when on new writes rank above a version without knowing it; 0 if its rank is not ahead of its time.
-
-    Until then a replica must keep the version, so that a new write learns of it and takes a higher rank. Otherwise a
-    copy on another replica, or its floor in a client's context, would later drop that write.
-    """
-    if version.rank <= version.time:
-        return 0
-    return min(version.rank, _MARK_MAX) + ms_to_time(RETRY_EXPIRING_MS)
-
-
 cdef Record without_expired_values(Record record, uint64_t now):
-    """Return a record whose values that have expired by *now* are tombstones. Dots, ranks and digest stay."""
-    cdef Record marker = record.merged(record)
+    """Return a record with markers for the values that have expired by *now*. Dots, ranks and digest stay."""
+    cdef Record result = _copy(record)
     cdef Version *dot
     cdef Py_ssize_t i
-    for i in range(marker.dot_count):
-        dot = &marker.dots[i]
+    for i in range(result.dot_count):
+        dot = &result.dots[i]
         if not _is_live(dot, now):
             Py_XDECREF(dot.owner)
             dot.value, dot.size, dot.owner = NULL, -1, NULL
-    return marker
+    return result
 
 
-cdef uint64_t gone_at(uint64_t last) noexcept:
-    """Return when nodes sweep a record that is over at *last*: in batches, at the same timestamps everywhere.
-
-    If each node chose its own time, anti-entropy would keep finding the replicas different.
-    """
-    return last | (ms_to_time(1 << SWEEP_BITS) - 1)
+cdef uint64_t expired_at(Record record) noexcept:
+    """Return the latest expiry of a record's markers; 0 if it has none."""
+    cdef uint64_t latest = 0
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        if is_marker(&record.dots[i]):
+            latest = max(latest, record.dots[i].expiry)
+    return latest
 
 
 cdef uint64_t gc_due(Record record) noexcept:
-    """Return when GC may next collect or prune this record, or NEVER.
-
-    A record that is over soon is left to the sweep, which needs no agreement.
-    """
-    cdef uint64_t expiry = record.expiry()
+    """Return when the sweep or GC next has something to do with this record, or NEVER."""
     if record.entry_count > CONTEXT_MAX:
         return 0
-    if record.entry_count == 0 or expiry == UINT64_MAX:
-        return UINT64_MAX
-    return gone_at(record.last) if record.last < expiry + ms_to_time(SOON_MS) else expiry
+    return record.expiry() if record.entry_count else UINT64_MAX

@@ -36,7 +36,6 @@ cdef Record with_put(Record record, const Version *version, Record seen):
         result.keep(&added)
     if result.dot_count > 1:
         _drop_below_floor(result)
-    result.last = max(record.last, seen.last, last_of(&added))
     return result
 
 
@@ -144,7 +143,7 @@ cdef bint _dominates(Record a, Record b) noexcept:
     """Whether merging b into a would change nothing."""
     cdef const Version *theirs
     cdef Py_ssize_t i
-    if a.last < b.last or not covers_context(a, b):
+    if not covers_context(a, b):
         return False
     for i in range(a.dot_count):
         if b.covers(a.dots[i].actor, a.dots[i].counter):

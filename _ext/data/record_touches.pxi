@@ -1,30 +1,58 @@
 # Part of record.pyx: changes of TTL.
 #
-# A touch is no new version. It changes the expiry of an existing one, so whatever replaces that version replaces all
-# its touches too.
+# A touch is no new version. It changes the expiry of the existing ones, so whatever replaces a version replaces all its
+# touches too.
 
 
-cdef Record with_touch(Record record, Version *touch, uint64_t name):
-    """Return the record with the expiry of *touch* for the write with this *name*; None if that write is gone.
+cdef Record with_touch(Record record, Version *touch, Record seen, uint64_t sent):
+    """Return the record with the expiry of *touch* for each value that its client has read; None if all are gone.
 
-    *touch* gets the dot and the time of that version. If the version has a later touch, that one stays.
+    *seen* is the client's context, and *sent* the time of its touch. *touch* gets the dot and the time of the newest of
+    those values. A version that has a later touch keeps that one.
     """
-    cdef Record result = record.merged(record)
+    cdef Record result = _copy(record)
+    cdef const Version *newest = NULL
     cdef Version *dot
     cdef Py_ssize_t i
-    cdef bint found = False
     for i in range(result.dot_count):
         dot = &result.dots[i]
-        if write_name(dot.id) == name and _has_value_of(dot, touch) and not _is_outranked(dot, _floor_holder(result)):
-            touch.actor, touch.counter, touch.time, found = dot.actor, dot.counter, dot.time, True
+        if _was_read(dot, seen, sent) and not _is_outranked(dot, _floor_holder(result)):
+            newest = _newer(newest, dot)
             if _is_touched_later(touch, dot):
                 dot.touched, dot.expiry = touch.touched, touch.expiry
-            result.last = max(result.last, last_of(dot))
-    return result if found else None
+    if newest == NULL:
+        return None
+    touch.actor, touch.counter, touch.time = newest.actor, newest.counter, newest.time
+    return result
 
 
-cdef inline bint _has_value_of(const Version *version, const Version *touch) noexcept:
-    return version.size == touch.size and memcmp(version.value, touch.value, touch.size) == 0
+cdef inline bint _was_read(const Version *version, Record seen, uint64_t sent) noexcept:
+    """Whether a client with the context *seen* was shown a version's value.
+
+    A context also covers values that had expired. It says only of its first name that the client was shown it, so any
+    other sibling counts if it was still valid when the touch was *sent*.
+    """
+    if write_name(version.id) == shown_name(seen):
+        return version.size >= 0
+    return _is_live(version, sent) and supersedes(seen, version)
+
+
+cdef bint has_expired_unseen(Record record, Record seen) noexcept:
+    """Whether a record may have dropped a value only because it lacks a touch that a client with *seen* has read."""
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        if record.dots[i].touched >= seen.seen_touch:
+            return False
+    return expired_at(record) != 0
+
+
+cdef bint has_marker_of(Record record, uint64_t name) noexcept:
+    """Whether the value of the write with this *name* has expired, and was dropped."""
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        if is_marker(&record.dots[i]) and write_name(record.dots[i].id) == name:
+            return True
+    return False
 
 
 cdef bint _missed_a_touch(Record record, const Version *version) noexcept:
@@ -63,7 +91,7 @@ cdef inline void _join_marks(Version *version, const Version *other) noexcept:
     version.rank, version.floor = max(version.rank, other.rank), max(version.floor, other.floor)
     if _is_touched_later(other, version):
         version.touched, version.expiry = other.touched, other.expiry
-        if version.size < 0:                # this replica took the value for expired, and has kept only its rank
+        if version.size < 0:                # this replica took the value for expired, and has kept only a marker
             Py_XINCREF(other.owner)
             version.value, version.size, version.owner = other.value, other.size, other.owner
 

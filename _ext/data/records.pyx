@@ -19,7 +19,7 @@ from libc.string cimport memcpy, memset
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport store_be
 from dynafast._ext.data.positions cimport leading_position
-from dynafast._ext.data.record cimport borrow_stored, gc_due, gone_at, last_of, load_stored, put_stored, write_name
+from dynafast._ext.data.record cimport borrow_stored, gc_due, load_stored, put_stored, write_name
 
 cdef enum:
     LENT_MAX = 16 * 1024            # a larger record is not lent: the request may have to wait for memory for it
@@ -38,33 +38,26 @@ cdef bint is_lasting(Record record) noexcept:
     return record.entry_count and gc_due(record) == UINT64_MAX
 
 
-cdef bint _expires_with_its_values(Record record) noexcept:
-    """Whether a record has only values with a TTL, and is swept as soon as they have expired.
-
-    Its `last` then follows from its versions, which the digest covers. No record with that digest has a lower `last`,
-    so no write that descends from one can lower it. A record that once had a longer TTL is different: the coordinator
-    may not know of that TTL, and an older copy would outlive what it writes.
-    """
-    cdef uint64_t last = 0
+cdef bint _is_expiring(Record record) noexcept:
+    """Whether a record has only values with a TTL, and nothing for GC to do before they have expired."""
     cdef Py_ssize_t i
     for i in range(record.dot_count):
         if record.dots[i].size < 0 or record.dots[i].expiry == 0:
             return False
-        last = max(last, last_of(&record.dots[i]))
-    return 0 < last == record.last and gc_due(record) == gone_at(last)
+    return record.dot_count and gc_due(record) != 0
 
 
 cdef bint _digest_tells_all(Record record, const Local *local, uint64_t boot) noexcept:
     """Whether a write that descends from a record needs nothing of it but its digest.
 
-    The digest leaves out the private part, `last`, and the names of replaced writes. Those names differ between nodes
+    The digest leaves out the private part and the names of replaced writes. Those names differ between nodes
     only in the version of a retry, which several nodes may have made.
     """
     cdef Py_ssize_t i
     for i in range(record.dot_count):
         if record.dots[i].counter == 1 and record.dots[i].actor == write_name(record.dots[i].id):
             return False
-    return local.hint_count == 0 and local.boot != boot and (is_lasting(record) or _expires_with_its_values(record))
+    return local.hint_count == 0 and local.boot != boot and (is_lasting(record) or _is_expiring(record))
 
 
 cdef class Records:
@@ -198,7 +191,7 @@ cdef class Records:
         )
         if self.keeps_digests() and self.mode_at(partition) != NONE:
             self.hot.digests.note(object_key, record.hash(), _digest_tells_all(record, local, self.boot))
-            if record.last != UINT64_MAX:
+            if _is_expiring(record):
                 self.hot.digests.mark_expiring(object_key)
         elif self.hot.digests.size:
             self.hot.digests.forget(object_key)

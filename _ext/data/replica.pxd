@@ -21,7 +21,6 @@ cdef class Replica(Records):
     cdef readonly uint64_t epoch
     cdef uint64_t epoch_written     # the GC epoch in the store, at least `epoch`, which follows once this is on disk
     cdef readonly dict unsynced     # object key of an atomic key -> `sequence` of the store that a sync must reach
-    cdef readonly uint64_t outdated     # how often a record with an expiring value has been replaced
     cdef readonly uint64_t lowered      # how often a write has lowered the highest rank or floor of its key
     cdef int keep(
         self, bytes object_key, Record held, Record record, Local *local, uint64_t target, bint stage
@@ -29,5 +28,4 @@ cdef class Replica(Records):
     cdef int stage_new(self, bytes object_key, Record record) except -1
     cdef int undo(self, bytes object_key) except -1
     cdef int log(self, bytes object_key, Record held, Record record) except -1
-    cdef bint is_over(self, Record record) noexcept
     cdef bint was_reaped(self, bytes object_key, Record record) except -1

@@ -17,7 +17,7 @@ from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.atomic cimport accepted, is_atomic, promised
 from dynafast._ext.data.cache cimport HotRecords
 from dynafast._ext.data.hints cimport find_hint
-from dynafast._ext.data.record cimport HINTS_MAX, Version, covers_context, gone_at, rank_of, stored_bytes, write_name
+from dynafast._ext.data.record cimport HINTS_MAX, Version, covers_context, rank_of, stored_bytes, write_name
 from dynafast._ext.invariants cimport violated
 
 cdef enum:
@@ -227,8 +227,6 @@ cdef class Replica(Records):
         cdef Record held = self.load(object_key, &local)
         cdef Record merged = record if held.entry_count == 0 else held.merged(record)
         cdef uint64_t target = 0 if hint_for is None else int.from_bytes(hint_for, "big")
-        if held.entry_count == 0 and self.is_over(record):
-            return record
         if held.entry_count and held.relation(record) & 1 and (target == 0 or find_hint(&local, target) >= 0):
             return held
         self.keep(object_key, held, merged, &local, target, False)
@@ -243,10 +241,6 @@ cdef class Replica(Records):
         if find_hint(&local, int.from_bytes(target, "big")) < 0:
             self.keep(object_key, held, held, &local, int.from_bytes(target, "big"), False)
         return True
-
-    cdef bint is_over(self, Record record) noexcept:
-        """Whether everything that a record has ever held has ended. Where nothing is held, it is not merged."""
-        return gone_at(record.last) <= self.gc.over
 
     cdef bint was_reaped(self, bytes object_key, Record record) except -1:
         """Whether GC has taken away exactly this record: then its sender has not heard of that collection yet."""

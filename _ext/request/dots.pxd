@@ -15,8 +15,7 @@ cdef class DotIssuer:
     cdef int issue(
         self, bytes key, Version *version, Record held, Record seen, const Options *options, Local *local
     ) except -1
-    cdef Record added(self, const Version *version, Record held, Record seen)
-    cdef Record touched(self, Version *version, Record known, Record seen, const Options *options, uint64_t name)
+    cdef Record touched(self, Version *version, Record known, Record seen, const Options *options)
     cdef int _retry_dot(self, Version *version, Record seen, uint64_t sent) except -1
     cdef int _choose_dot(
         self, bytes key, Version *version, Record held, Record seen, const Local *local
@@ -24,6 +23,6 @@ cdef class DotIssuer:
     cdef int _check_limits(self, Py_ssize_t size, Record held, Record seen) except -1
 
 
-cdef int check_only(Record held, Record seen) except -1
+cdef int check_only(Record held, Record seen, uint64_t now) except -1
 cdef int check_remembered(Record known, const Options *options) except -1
 cdef Record as_replaced(Version *version, Record known, const Options *options)

@@ -6,7 +6,7 @@ The actor rule: a dot is issued only under an actor whose whole history for the 
 from dynafast.errors import BadContextError, RefusedError, TooLargeError, WriteUncertainError
 from dynafast.limits import RECORD_MAX, VERSIONS_MAX_COUNT
 
-from libc.stdint cimport UINT64_MAX, uint64_t
+from libc.stdint cimport uint64_t
 
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.record cimport (
@@ -15,10 +15,10 @@ from dynafast._ext.data.record cimport (
     Version,
     covers_context,
     forgets,
-    last_of,
+    has_marker_of,
     outlived,
+    shown_name,
     supersedes,
-    with_put,
     with_touch,
     write_name,
 )
@@ -42,11 +42,17 @@ cdef object _written_since():
     return RefusedError("the key has been written since it was read: read it again", code="conflict")
 
 
-cdef int check_only(Record held, Record seen) except -1:
-    """Refuse a put with the option ``only`` when there is a version that its client was not shown."""
+cdef int check_only(Record held, Record seen, uint64_t now) except -1:
+    """Refuse a put with the option ``only`` when there is a version that its client was not shown.
+
+    Without a context, the put expects that the key has no value. A value that has expired by *now* does not contradict
+    that, however long its marker waits for GC.
+    """
+    cdef const Version *dot
     cdef Py_ssize_t i
     for i in range(held.dot_count):
-        if not supersedes(seen, &held.dots[i]):
+        dot = &held.dots[i]
+        if not supersedes(seen, dot) and (seen.entry_count or not 0 < dot.expiry <= now):
             raise _written_since()
     return 0
 
@@ -63,8 +69,7 @@ cdef int check_remembered(Record known, const Options *options) except -1:
 cdef Record as_replaced(Version *version, Record known, const Options *options):
     """Give a write that has been replaced the dot of a retry, and return *known* with that dot covered."""
     version.actor, version.counter, version.time = write_name(version.id), 1, options.sent
-    version.expiry = _expiry_of(version, options)
-    return known.merged(Record([(version.actor, 1, version.time)], (), last_of(version)))
+    return known.merged(Record([(version.actor, 1, version.time)]))
 
 
 cdef class DotIssuer:
@@ -77,7 +82,7 @@ cdef class DotIssuer:
     cdef bint is_late(self, const Options *options) noexcept:
         """Whether a put comes too late to take effect, since what it replaces, or what replaced it, may be forgotten.
 
-        That is so if it was first sent before the present GC epoch, or longer ago than `last_of` allows.
+        That is so if it was first sent before the present GC epoch, or longer ago than `max_age` allows.
         """
         cdef uint64_t age = max_age(options.ttl_ms), now = self.table.clock.now()
         cdef uint64_t floor = self.table.clock.floor(self.table.replica.epoch)
@@ -113,26 +118,20 @@ cdef class DotIssuer:
         version.expiry = _expiry_of(version, options)
         return 0
 
-    cdef Record added(self, const Version *version, Record held, Record seen):
-        """Return the record with a version that has its dot and its rank."""
-        cdef Record record = with_put(held, version, seen)
-        if version.size < 0 and (self.table.local_view is not self.table.view or self.table.may_be_split()):
-            record.last = UINT64_MAX        # the other side may extend the value, so only agreed GC may take this away
-        return record
-
-    cdef Record touched(self, Version *version, Record known, Record seen, const Options *options, uint64_t name):
-        """Return the record after a touch of the write with this *name*, and fill in the dot of that write.
+    cdef Record touched(self, Version *version, Record known, Record seen, const Options *options):
+        """Return the record after a touch, and fill in the dot of the newest value that it has changed.
 
         Raises:
-            RefusedError: the value that the client has read is not here, or has been replaced.
+            RefusedError: the values that the client has read are not here, have been replaced, or have expired.
         """
         cdef Record record = None
         cdef uint64_t sent = min(options.sent or version.time, version.time)
         version.expiry = _expiry_of(version, options)
         version.touched = max(sent + lag_of(self.table.clock), seen.seen_touch + 1)
         if covers_context(known, seen):     # else a value that has not arrived could pass for a replaced one
-            record = with_touch(known, version, name)
-            if record is None and options.retry:    # the value has been replaced since the first attempt
+            record = with_touch(known, version, seen, sent)
+            if record is None and options.retry and not has_marker_of(known, shown_name(seen)):
+                # The value has been replaced since the first attempt.
                 version.actor, version.counter, record = write_name(version.id), 1, known
         if record is None:
             raise _written_since()

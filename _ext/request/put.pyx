@@ -11,7 +11,7 @@ from dynafast.errors import RefusedError, RequestError, StoreBusyError, StoreErr
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.object cimport PyObject
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from dynafast._ext.clock cimport MAX_OFFSET, ms_to_time
@@ -21,9 +21,10 @@ from dynafast._ext.data.record cimport (
     Version,
     covers_context,
     floor_of,
+    has_expired_unseen,
     read_context,
-    shown_name,
     top_of,
+    with_put,
 )
 from dynafast._ext.pools cimport pool
 from dynafast._ext.request.counting cimport count_bits
@@ -147,7 +148,7 @@ cdef class Put(Replication):
         cdef WriteRequest write = self.write
         if held is None:
             return AWAIT_RECORD
-        if write.options.touch and write.found is None and not covers_context(held, seen):   # others have the value
+        if write.options.touch and write.found is None and _lacks_value(held, seen):
             return ASK_REPLICAS
         self.value_bytes = held.value_bytes() + self.version.size
         if self.value_bytes >= LARGE and not self.table.admit(self, write.conn, write.id, self.value_bytes):
@@ -163,7 +164,7 @@ cdef class Put(Replication):
         cdef uint64_t stamp
         if self.is_touch(known, seen):
             self.verdict = SURE
-            self.record = writer.dots.touched(&self.version, known, seen, &write.options, shown_name(seen))
+            self.record = writer.dots.touched(&self.version, known, seen, &write.options)
             return PROCEED
         if not write.options.overwrite and (write.options.only or floor_of(known).stamp or seen.seen_floor.stamp):
             if writer.router.sends_home(write):
@@ -173,7 +174,7 @@ cdef class Put(Replication):
         rank_once(&self.version, stamp, seen, write.options.overwrite)
         record = writer.dots.settled(&self.version, known, &write.options)
         if record is None and write.options.only:
-            check_only(known, seen)
+            check_only(known, seen, self.version.time)
             if writer.stamps.is_reserved(write, known):
                 raise RefusedError("the key is about to be overwritten: read it again", code="conflict")
             if found is None and not attempt.at_home:       # the previous home may have taken another update
@@ -188,20 +189,15 @@ cdef class Put(Replication):
             if attempt.is_retry and not write.options.overwrite and self.version.rank >= floor_of(known).stamp:
                 check_remembered(known, &write.options)     # no floor would drop a second copy
             writer.dots.issue(self.key, &self.version, known, seen, &write.options, local)
-            record = writer.dots.added(&self.version, known, seen)
+            record = with_put(known, &self.version, seen)
         self.record = record
         return PROCEED
 
     cdef bint is_touch(self, Record known, Record seen) except -1:
-        """Whether the write only changes an expiry. Refuses a touch if the key has a version that its read lacked.
-
-        The read decides that (`FLAG_TOUCH`), because the record may have other live values than the client was shown.
-        For example, A had expired when the client read B, and a delayed touch has extended A since. A new version in
-        the place of both would remove A, which the client never saw.
-        """
+        """Whether the write only changes an expiry. Refuses a touch if the key has a version that its read lacked."""
         cdef Options *options = &self.write.options
         if options.touch and not options.retry:
-            check_only(known, seen)
+            check_only(known, seen, self.version.time)
         return options.touch
 
     cdef int store(self, Record held, Local *local) except -1:
@@ -218,7 +214,7 @@ cdef class Put(Replication):
                 table.replica.merge(self.object_key, held, target.id)
             return table.commits.stage(self)
         if table.commits.keep(self.object_key, held, record, local, 0 if target is None else target.number):
-            self.replaced = held.hash() if held.entry_count else 0
+            self.replaced = held.hash() if held.entry_count and not _expires_sooner(record, held) else 0
         return table.commits.stage(self)
 
     cdef int compare(self, Record theirs) except -1:
@@ -291,6 +287,17 @@ cdef inline Record _context_of(Put put):
     if put.write.context is not None:
         seen = read_context(put.write.context, put.key, put.table.seal)
     return seen
+
+
+cdef inline bint _lacks_value(Record held, Record seen) noexcept:
+    """Whether only other replicas may have a value that a client with the context *seen* has read."""
+    return not covers_context(held, seen) or has_expired_unseen(held, seen)
+
+
+cdef inline bint _expires_sooner(Record record, Record held) noexcept:
+    """Whether a write shortens the TTL of its key. A replica must then read *held*, to index the key again."""
+    cdef uint64_t before = held.expiry()
+    return before != UINT64_MAX and record.expiry() < before
 
 
 cdef inline Record _learn(Put put, Record held):

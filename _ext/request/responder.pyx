@@ -6,7 +6,7 @@ An acknowledgement that promises an fsync is sent only once one covers the write
 from dynafast.errors import StoreError
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
 from libc.string cimport memset
 
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
@@ -136,8 +136,6 @@ cdef int on_store(
             known = known or local.hints[i] == target
         kept = target != 0
         relation = held.relation(incoming) if held.entry_count else 2
-        if held.entry_count == 0 and table.replica.is_over(incoming):
-            relation, target = 1, 0     # as if it were merged, and deleted at once
         if relation & 1:
             merged = held
             if target and not known:
@@ -178,9 +176,9 @@ cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Rec
 
     The stand-in has that digest, and every other record descends from it.
 
-    If the record expires, it does so by ``incoming.last``, and its item in the expiry index comes no later. So the
-    stand-in gets a value that expires then. `Replica.keep` counts it for erasure, and adds an item to the index only if
-    *incoming* needs an earlier one: renewing a TTL adds none. A permanent record has no item, and a stand-in without a
+    If the record expires, it does so no later than *incoming*, or the coordinator would have sent STORE. So the
+    stand-in gets a value that expires with *incoming*. `Replica.keep` counts that for erasure, and adds no item to the
+    expiry index, since the record's own comes early enough. A permanent record has no item, and a stand-in without a
     value claims none.
     """
     cdef Record held
@@ -191,10 +189,9 @@ cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Rec
     held.allocate_entries(1)
     held.entries[0].actor = held.entries[0].counter = held.entries[0].time = 0
     held.entry_count, held.hashed = 1, digest
-    held.last = incoming.last       # with 0, it would pass for an expired record that awaits the first sweep
     if table.replica.hot.digests.is_expiring(object_key):
         memset(&value, 0, sizeof(Version))
-        value.expiry = incoming.last
+        value.expiry = incoming.expiry() or UINT64_MAX
         held.allocate_dots(1)
         held.keep(&value)
     return held

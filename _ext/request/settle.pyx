@@ -56,7 +56,7 @@ def merge_records(Coordinator coordinator not None, list rows not None):
             held = coordinator.replica.load(object_key, &local)
             if coordinator.replica.was_reaped(object_key, record):
                 continue
-            if held.relation(record) & 1 if held.entry_count else coordinator.replica.is_over(record):
+            if held.relation(record) & 1:
                 continue
             merging = Merging.__new__(Merging)
             merging.errors = errors

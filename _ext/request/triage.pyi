@@ -57,6 +57,7 @@ class PageQueue:
 class Triage:
     rest_ms: int
     deferred_until: int
+    is_erasing: bool
     def __init__(
         self,
         table: Coordinator,

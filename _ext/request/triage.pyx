@@ -16,8 +16,8 @@ cimport cython
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw, store_be
 from dynafast._ext.data.atomic cimport is_atomic, is_decided, register_of
-from dynafast._ext.data.reaping cimport has_atomic_value, newest_time
-from dynafast._ext.data.record cimport RETRY_MS, Record, gc_due
+from dynafast._ext.data.reaping cimport has_atomic_value, has_expired_values, newest_time
+from dynafast._ext.data.record cimport RETRY_MS, Record, expired_at, gc_due
 from dynafast._ext.data.records cimport POSITION_SIZE, Records
 from dynafast._ext.request.table cimport RequestTable
 from dynafast._ext.request.view cimport Peer
@@ -30,6 +30,7 @@ cdef enum:
     BALLOTS_MS = 1000               # how far above an epoch of the far future the ballots under it can be
     GRACE_MIN_MS = 2000
     VALUE_GRACE_MIN_MS = 6000
+    SMALL_VALUE = 1024              # bytes below which an expired value may wait until its record is old enough for GC
 
 assert RETRY_MS == TIMEOUT_MAX_MS, "GC, sessions and the gateway rely on no write taking effect later than this."
 
@@ -196,13 +197,14 @@ cdef class Triage:
         table: the request path of the node.
         expired: takes the expired atomic values that an agreement is to turn into tombstones.
         garbage: takes the records that GC is to delete. It has routes where this node leads GC.
-        takes_values: ``takes_values()`` tells whether GC can take expired atomic values as they are.
+        takes_values: ``takes_values()`` tells whether GC can take expired values as they are.
         trim: ``trim(object key, digest)`` takes the records whose context is too long.
         unverified: the ids of the peers whose clock is not verified. Its owner keeps it up to date.
 
     Attributes:
         rest_ms: how old a record must be before it is collected.
-        deferred_until: the timestamp until which some expired atomic value is left to GC; 0: none has been.
+        deferred_until: the timestamp until which some expired value is left to GC; 0: none has been.
+        is_erasing: whether a compaction waits for the sweep, so that no ordinary value is left to GC.
     """
 
     cdef RequestTable table
@@ -212,6 +214,7 @@ cdef class Triage:
     cdef int64_t asked_ns           # when `takes_values` was last called
     cdef bint took_values           # what it returned then
     cdef public uint64_t rest_ms, deferred_until
+    cdef public bint is_erasing
 
     def __init__(
         self, RequestTable table not None, *, PageQueue expired not None, PageQueue garbage not None, takes_values,
@@ -222,7 +225,7 @@ cdef class Triage:
         self.asked_ns = -1
 
     cpdef uint64_t value_grace(self) noexcept:
-        """Return how long GC may take for an expired atomic value, as a difference of timestamps."""
+        """Return how long GC may take for an expired value, as a difference of timestamps."""
         return ms_to_time(max(<uint64_t>VALUE_GRACE_MIN_MS, self.rest_ms // 2))
 
     def offer(self, bytes key not None, Record record not None, uint64_t filed):
@@ -234,13 +237,15 @@ cdef class Triage:
         cdef Py_ssize_t partition = self.table.replica.partition_of(key)
         cdef uint64_t now = self.table.replica.gc.over, due = gc_due(record)
         cdef uint64_t grace = ms_to_time(max(<uint64_t>GRACE_MIN_MS, self.rest_ms // 3))
+        if has_expired_values(key, record, now):
+            return self.leave_to_gc(partition, key, record, filed, 0) if self.may_wait(key, record) else 0
         if has_atomic_value(key, record):
-            if again := self.leave_to_gc(partition, key, record, filed):
+            if _is_plain(record) and (again := self.leave_to_gc(partition, key, record, filed, record.expiry())):
                 return again
             if self.leads_expiry(partition) or (filed >= due + grace and self.takes_over(partition, record)):
                 self.expired.add(partition, key, record, 0, self.table.now_ns)
         else:
-            due = max(due, self.ripe_at(key, record))
+            due = max(due, min(expired_at(record), now), self.ripe_at(key, record))
             if due > now + ms_to_time(2 * RETRY_MS):
                 return 0                    # a wrong clock's time may ripen sooner
             if due > now:                   # only the leader has anything to do then
@@ -251,21 +256,33 @@ cdef class Triage:
                 self.trim(key, record.hash())
         return now + grace if filed < due + grace else 0
 
-    cdef uint64_t leave_to_gc(self, Py_ssize_t partition, bytes key, Record record, uint64_t filed) except? 0:
-        """Let GC take an expired atomic value, and return when to look at it again. Return 0 if it needs an agreement.
+    cdef bint may_wait(self, bytes key, Record record) noexcept:
+        """Whether the expired values of an ordinary key may stay until GC comes, which saves the write of a marker.
 
-        GC gets one chance. A value that is still there after the grace period needs an agreement, whatever the cause.
+        GC takes no record that is younger than a minute. That is too long for large values with a short TTL.
+        """
+        if self.is_erasing:
+            return False
+        return record.value_bytes() < SMALL_VALUE or self.ripe_at(key, record) <= self.table.replica.gc.over
+
+    cdef uint64_t leave_to_gc(
+        self, Py_ssize_t partition, bytes key, Record record, uint64_t filed, uint64_t expiry
+    ) except? 0:
+        """Let GC take an expired value, and return when to look at it again. *expiry*: see `GarbagePage`.
+
+        GC gets one chance. The result is 0 if it cannot take the value, or has not done so within the grace period.
+        An atomic value then needs an agreement of its seats, and an ordinary one becomes a marker.
         """
         cdef uint64_t now = self.table.replica.gc.over, grace = self.value_grace()
         cdef uint64_t due = max(record.expiry(), self.ripe_at(key, record))
         cdef bint leads = self.garbage.routes[partition] is not None
         if due > now + ms_to_time(self.rest_ms) or filed >= due + grace:
             return 0
-        if not (self.gc_takes_values() and _is_plain(record)):
+        if not self.gc_takes_values():
             return 0
         if not leads and self.leads_expiry(partition):      # its seat is about to move, so nobody leads GC here
             return 0
-        if leads and due <= now and not self.garbage.add(partition, key, record, record.expiry(), self.table.now_ns):
+        if leads and due <= now and not self.garbage.add(partition, key, record, expiry, self.table.now_ns):
             return 0
         self.deferred_until = max(self.deferred_until, max(due, now) + grace)
         return due if leads and due > now else max(due, now) + grace

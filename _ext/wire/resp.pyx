@@ -410,8 +410,8 @@ cdef class RespConnection(Connection):
             return 0
         newest = outcome.versions().latest(self.handler.timestamp())
         request = _request_of(self, id)
-        if request is not None and not request.reads and (newest == NULL or not request.overwrite):
-            return _on_found_with_receipt(self, id, outcome)    # a delete that finds nothing, or a change of the TTL
+        if request is not None and not request.reads and not request.overwrite:
+            return _on_found_with_receipt(self, id, outcome)    # a change of the TTL
         context = None if request is None or request.reads else outcome.context()
         if newest == NULL:
             return _on_found(self, id, NULL, -1, 0, context, flags=0)

@@ -17,8 +17,7 @@ from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, FOUND, OK,
 
 cdef enum:
     RETRIES_MAX = 100               # of a request, after others have written the key or this node has lost its seat
-    CAN_TOUCH = 8                   # a flag in the receipt of a get: its value has no siblings, so a touch is enough
-    IN_DOUBT = 16 | 32              # two others: its miss is no proof, in this region or for all of them
+    CAN_TOUCH = 8                   # a flag in the receipt of a get: a touch can extend all that it has found
 
 cdef int64_t _TTL_MAX_MS = TTL_MAX_MS
 
@@ -178,16 +177,16 @@ cdef int _on_found(
         else:
             _put_bulk(out, data, size)
         return _close(conn, id & SLOT_MASK, out)
-    if request.operations is None:          # also if the newest version has expired: it may hide older ones
+    if request.operations is None:
         value = value_of(None, 0, 0, False)
-        value.written = context is not None
     else:
         found = None if size < 0 else PyBytes_FromStringAndSize(<const char *>data, size)
         if request.operations[0][0] == b"GET":
             return _respond(conn, id, [found], 0)
         value = _run_operations(conn, request, found, expiry)
     request.can_touch = flags & CAN_TOUCH != 0
-    if value.written or (request.overwrite and flags & IN_DOUBT):
+    # A delete is written even if it has found nothing, since another node may have a value.
+    if value.written or request.overwrite:
         _send_value(conn, id, request, value, context)
         return 0
     return _respond(conn, id, request.replies, 0)
@@ -217,9 +216,9 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
     if code == "conflict" and request.version is not None:
         return _on_conflict(conn, id)
     has_only_fallbacks = code == "unavailable" and lacks_own_replica(details)
-    if has_only_fallbacks and request.overwrite and conn.handler.may_be_split():
+    if has_only_fallbacks and request.overwrite:
         conn.begin_request()                # `_on_found` settles a request, and so does the caller
-        return _on_found(conn, id, NULL, -1, 0, None, IN_DOUBT)
+        return _on_found(conn, id, NULL, -1, 0, None, flags=0)
     if code == "store-error" and request.atomic and not request.retries:    # now the node relays it, if it can
         request.retries += 1
         return _send_change(conn, id, request)

@@ -34,6 +34,7 @@ class FixedOptions(TypedDict, total=False):
     cold_copies: bool
     skew_ms: int
     tour: int
+    single_faults: tuple[str, ...]
 
 
 class FixedHabits(TypedDict, total=False):
@@ -150,6 +151,12 @@ PROFILES = {
         faults=STALLS | {"stop_reading": 5, "drop_answers": 5, "skew": 2, "join": 1, "leave": 1},
         options=BUSY | {"keys": 40, "fault_ms": 1000, "most_faults": 3, "skew_ms": 1000},
         habits={"think_ms": 300, "timeout_ms": 2000, "brief": True},
+    ),
+    "long-split": Profile(  # sessions expire on one side of a split, while the other side keeps older values
+        chance=Chance(10),
+        faults={"kill": 1, "reset": 1},
+        options=BUSY | {"keys": 300, "sessions": True, "fault_ms": 5000, "single_faults": ("long_split",)},
+        habits={"think_ms": 300, "timeout_ms": 2000, "atomic": 0.0},
     ),
     "departures": Profile(  # nodes leave and join while others refuse their records and hints
         chance=Chance(15),

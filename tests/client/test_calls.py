@@ -83,10 +83,10 @@ def test_resolvers_make_one_value_of_several() -> None:
     assert world.get(resolver=b"+".join).value == b"a+b"
 
 
-def test_delete_without_context_reads_first_and_one_of_nothing_writes_nothing() -> None:
+def test_delete_without_context_reads_first_and_is_written_even_if_it_finds_nothing() -> None:
     world = World()
     assert world.delete() is None
-    assert asked(world, PUT) == [0, 0, 0]
+    assert sum(asked(world, PUT)) == 1
     world.put()
     assert world.delete().live == 0
     assert not world.get().found

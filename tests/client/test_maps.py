@@ -273,18 +273,17 @@ def test_a_default_ttl_reaches_every_write_and_renew_every_item(client, key, ato
         owner.sorted_map("other", ttl=0)
 
 
-def test_a_conflict_names_its_item_and_renew_resolves_it(client, key):
+def test_a_conflict_names_its_item_and_renew_needs_no_resolver(client, key):
     cart = client.sorted_map(key, ttl=3600)
     cart.put_many([("bread", "1"), ("milk", "10"), ("milk", "9")])
+    dots = [version[:2] for name in ("bread", "milk") for version in cart.get(name).versions]
     for items in (cart, client.typed().sorted_map(key.decode(), ttl=3600)):
-        for call in (lambda items: dict(items.items()), lambda items: items.renew()):
-            with pytest.raises(ConflictError, match="item 'milk' of key 'test_a_conflict") as caught:
-                call(items)
-            assert (caught.value.key, caught.value.item) == (key.decode(), "milk")
-    dot = cart.get("bread").versions[0][:2]
-    assert client.typed("", int, resolver=max).sorted_map(key.decode()).renew(3600) == 2
-    assert cart["milk"] == b"10"
-    assert cart.get("bread").versions[0][:2] == dot, "a new version could undo a concurrent delete"
+        assert items.renew() == 2
+        with pytest.raises(ConflictError, match="item 'milk' of key 'test_a_conflict") as caught:
+            dict(items.items())
+        assert (caught.value.key, caught.value.item) == (key.decode(), "milk")
+    renewed = [version[:2] for name in ("bread", "milk") for version in cart.get(name).versions]
+    assert renewed == dots, "a new version could undo a concurrent delete"
 
 
 def test_increment_with_keep_ttl_sets_the_expiry_of_a_new_key_only(client, key):

@@ -176,7 +176,7 @@ def test_the_views_resolver_sees_all_siblings_decoded(cluster: Cluster, of_clien
         for change, after in (
             (lambda: None, [["milk"], ["bread"]]),
             (lambda: carts.update("ada", lambda old: [*old, "tea"]), [["bread", "milk", "tea"]]),
-            (lambda: carts.touch("ada", 60), [["bread", "milk"]]),
+            (lambda: carts.touch("ada", 60), [["milk"], ["bread"]]),
         ):
             carts.put("ada", ["milk"], overwrite=True)
             carts.put("ada", ["bread"])
@@ -189,7 +189,8 @@ def test_siblings_without_a_resolver_of_the_view(cluster: Cluster, client: Clien
     view = client.typed("level/")
     view.put("ada", 12)
     view.put("ada", 9)
-    for call in (lambda: view.get("ada").value, lambda: view.update("ada", abs), lambda: view.touch("ada", 60)):
+    assert view.touch("ada", 60)
+    for call in (lambda: view.get("ada").value, lambda: view.update("ada", abs)):
         with pytest.raises(ConflictError) as raised:
             call()
         assert raised.value.values == [12, 9]

@@ -168,8 +168,7 @@ def test_every_call_that_writes_back_keeps_unknown_fields():
                 old.update("ada", lambda cart: Cart(cart.lines[1:]))
                 assert new.get("ada").value == {"lines": [TEA], "coupon": "X"}
         old, new = views
-        for write_back in (lambda: old.update("bob", copy.deepcopy), lambda: old.touch("bob", 3600)):
-            new.put("bob", {"lines": [MILK], "coupon": "X", "gift": True}, overwrite=True)
-            new.put("bob", {"lines": [TEA], "coupon": "Y"})
-            write_back()
-            assert new.get("bob").values == [{"lines": [MILK, TEA], "coupon": "Y", "gift": True}]
+        new.put("bob", {"lines": [MILK], "coupon": "X", "gift": True})
+        new.put("bob", {"lines": [TEA], "coupon": "Y"})
+        old.update("bob", copy.deepcopy)
+        assert new.get("bob").values == [{"lines": [MILK, TEA], "coupon": "Y", "gift": True}]

@@ -5,7 +5,7 @@ import pytest
 from dynafast.core.gc.sweep import Sweep
 from dynafast.protocol import Op
 from tests.core.cold import turn_cold
-from tests.core.harness import Cluster
+from tests.core.harness import MS, Cluster
 from tests.core.requests import W1, W3, pipe, values
 from tests.core.stories import run_ms
 from tests.core.tombstones import put_and_delete
@@ -64,15 +64,18 @@ def test_a_member_that_has_not_swept_yet_loads_the_records_before_it_votes(monke
     assert in_loop == []
 
 
-def test_gc_continues_if_the_threads_never_respond():
+def test_the_sweep_continues_if_the_threads_never_respond():
     cluster = with_garbage(put_expiring)
     slow_down(cluster, reading=False)
     run_ms(cluster, 30_000)
-    assert counts(cluster) == [0, 0, 0]
+    assert [member.node.cluster.replica.expired for member in cluster.members] == [len(KEYS)] * 3
 
 
 def test_a_value_that_is_written_during_the_prefetch_stays():
     cluster = with_garbage(put_expiring)
+
+    # All values are due when the nodes restart, so that they share a page of the index.
+    cluster.now_ns += 10_000 * MS
     slow_down(cluster, reading=False)
     member = cluster.members[0]
     cluster.run_until(lambda: member.node.coordinator.reads_wanted)

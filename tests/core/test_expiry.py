@@ -154,40 +154,30 @@ def test_an_ended_or_deleted_newest_version_hides_older_ones_where_the_last_writ
         assert RedisPipe(member).ask(b"GET", b"k") is None
 
 
-def test_ended_records_are_deleted_by_each_node_alone_and_others_stay() -> None:
+def test_expired_values_are_dropped_by_each_node_alone_and_others_stay() -> None:
     """Also those that end long after their partition was swept the last time, and while a member is away."""
-    cluster = Cluster(4)
+    cluster = Cluster(3)
     cluster.kill(cluster.members[-1])
     put(cluster.client(0), b"long", b"v", ttl=500_000)
     for number, ttl in enumerate((500, 10_000, 20_000)):
         put(cluster.client(0), b"k%d" % number, b"v", ttl=ttl)
 
-    def gone(key: bytes) -> bool:
-        return all(held(member, key) is None for member in cluster.members[:3])
+    def is_marker(key: bytes) -> bool:
+        return all(stored(member, key).expiry() == 0 for member in cluster.members[:2])
 
     for number in range(3):
-        assert not gone(b"k2")
-        cluster.run_until(lambda key=b"k%d" % number: gone(key), limit_ms=30_000)  # type: ignore[misc]
-    assert found(cluster, b"long") == [[b"v"]] * 3
-    assert hints(cluster) <= 1
+        assert not is_marker(b"k2")
+        cluster.run_until(lambda key=b"k%d" % number: is_marker(key), limit_ms=30_000)  # type: ignore[misc]
+    assert not is_marker(b"long")
 
 
-def test_a_key_that_was_deleted_and_would_have_ended_soon_goes_without_a_round() -> None:
-    cluster = Cluster(3)
-    context = put(cluster.client(0), b"k", b"v", ttl=20_000)[PUT_CONTEXT]
-    cluster.client(0).ask(Op.PUT, b"k", None, context, W2, {"w": 3})
-    cluster.kill(cluster.members[2])
-    run_ms(cluster, 50_000)
-    assert held(cluster.members[0], b"k") is not None  # a repeat of the delete may still come
-    cluster.run_until(lambda: held(cluster.members[0], b"k") is None, limit_ms=30_000)
-
-
-def test_a_value_that_never_ended_keeps_its_key_until_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever replaced it: a replica that is away may still have that value, and bring it back."""
+@pytest.mark.parametrize("options", [{}, {"ttl": 2000}])
+def test_an_expired_record_stays_until_all_members_agree(monkeypatch: pytest.MonkeyPatch, options) -> None:
+    """A replica that is away may still have the value that it has replaced, and may even have extended that."""
     monkeypatch.setattr(by_key, "REST_NS", 300 * MS)
     cluster = Cluster(3)
     away = cluster.members[2]
-    context = put(cluster.client(0), b"k", b"for ever", w=3)[PUT_CONTEXT]
+    context = put(cluster.client(0), b"k", b"first", w=3, **options)[PUT_CONTEXT]
     cluster.kill(away)
     cluster.client(0).ask(Op.PUT, b"k", b"short", context, W2, {"ttl": 500})
     run_ms(cluster, 30_000)
@@ -229,4 +219,4 @@ def test_a_full_store_deletes_expired_values(monkeypatch) -> None:
         return write(batch)
 
     monkeypatch.setattr(member.store, "write", only_to_free_space)
-    cluster.run_until(lambda: member.node.cluster.replica.gc.expired == 1, limit_ms=30_000)
+    cluster.run_until(lambda: member.node.cluster.replica.expired == 1, limit_ms=30_000)

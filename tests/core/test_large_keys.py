@@ -151,7 +151,7 @@ def test_a_scan_seeks_past_the_items_that_it_does_not_list(large: Cluster) -> No
 def test_expiry_and_garbage_collection_read_the_items_that_go(large: Cluster) -> None:
     now = (EPOCH_MS + large.now_ns // MS) << 16
     soon = now + (1000 << 16)
-    expiring = Record([(3, 1, now)], [(3, 1, now, b"1" * 16, b"v", [], soon)], last=soon)
+    expiring = Record([(3, 1, now)], [(3, 1, now, b"1" * 16, b"v", [], soon)])
     deleted = Record([(1, 2, 2)], [(1, 2, 2, b"2" * 16, None)])
     keys = {stored(number) + b"+": expiring for number in range(0, ITEMS, 300)}
     keys |= {stored(number): deleted for number in range(1, ITEMS, 300)}

@@ -45,11 +45,9 @@ def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, exp
         assert [row[4] for row in cluster.client(1).ask(Op.GET, key.encode(), {"r": 3})[2]] == expected
 
 
-def test_a_delete_that_finds_nothing_writes_only_while_a_member_is_unreachable():
+def test_a_delete_that_finds_nothing_is_written():
     cluster = Cluster(3)
     assert ask(RedisPipe(cluster.members[0]), "DEL missing") == 0
-    assert cluster.client(0).ask(Op.GET, b"missing", None)[3] is None
-    assert ask(run_only(cluster, cluster.members[:2]), "DEL missing") == 0
     assert cluster.client(0).ask(Op.GET, b"missing", None)[3] is not None
 
 
@@ -95,37 +93,34 @@ def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_de
     assert response[2] == "conflict"
 
 
-def test_a_touch_keeps_siblings():
+def test_a_touch_extends_each_sibling():
     cluster, context = cluster_with_siblings()
     assert cluster.client(1).ask(Op.PUT, b"k", b"b", context, b"1" * 16, TOUCH)[0] == Op.WRITTEN
-    assert sorted(row[4] for row in cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]) == [b"a", b"b"]
+    (*_, one, one_end), (*_, other, other_end) = cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]
+    assert {one, other} == {b"a", b"b"}
+    assert one_end == other_end > 0
 
 
 @pytest.mark.parametrize("options", [{}, {"newest": True}, {"newest": True, "r": 1}])
-def test_a_get_allows_a_touch_only_if_its_value_has_no_live_sibling(options):
-    cluster = Cluster(3)
-    client = cluster.client(0)
+def test_a_get_allows_a_touch_of_siblings_unless_a_peer_runs_the_last_release(options):
+    cluster, _ = cluster_with_siblings()
 
     def allows_touch():
-        return bool(client.ask(Op.GET, b"k", options)[4][5] & CAN_TOUCH)
+        return bool(cluster.client(0).ask(Op.GET, b"k", options)[4][5] & CAN_TOUCH)
 
-    client.ask(Op.PUT, b"k", b"a", None, b"a" * 16, {"w": 3, "ttl": 2000})
     assert allows_touch()
-    client.ask(Op.PUT, b"k", b"b", None, b"b" * 16, {"w": 3})
+    cluster.members[0].node.cluster.peers[cluster.members[1].node.cluster.own.id].is_current = False
     assert not allows_touch()
-    run_only(cluster, cluster.members)
-    assert allows_touch()
 
 
 @pytest.mark.parametrize("node", range(4))  # one of them relays
 @pytest.mark.parametrize("values", [[b"b"], [b"a", b"b"]])
-def test_expire_makes_a_new_version_only_of_siblings(node, values):
+def test_expire_makes_no_new_version(node, values):
     cluster = Cluster(4)
     client = cluster.client(0)
     for value in values:
         client.ask(Op.PUT, b"k", value, None, value * 16, {"w": 3})
     assert ask(RedisPipe(cluster.members[node]), "EXPIRE k 7200") == 1
-    ((*_, write_id, value, expiry),) = client.ask(Op.GET, b"k", {"r": 3})[2]
-    assert value == b"b"
-    assert expiry
-    assert (write_id == b"b" * 16) == (len(values) == 1)
+    rows = client.ask(Op.GET, b"k", {"r": 3})[2]
+    assert sorted(row[3:5] for row in rows) == [[value * 16, value] for value in values]
+    assert all(row[5] for row in rows)

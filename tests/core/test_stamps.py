@@ -130,11 +130,3 @@ def test_a_refused_retry_does_not_let_its_delayed_original_keep_an_old_stamp(clu
     assert overwrite(cluster, b"new", time=time, repeat=True)[2] == "uncertain"
     cluster.members[0].node.cluster.replica.forget(stored_as(b"k"))
     assert overwrite(cluster, b"new", time=time)[2] == "late"
-
-
-@pytest.mark.parametrize("ahead_ms", [0, 3000])
-def test_a_record_outlasts_every_stamp_below_its_rank_that_is_accepted(cluster, ahead_ms):
-    time = now(cluster)
-    overwrite(cluster, b"brief", time=time, rank=time + from_ms(ahead_ms), ttl=1)
-    record = cluster.members[0].node.cluster.replica.read(stored_as(b"k"))
-    assert record.last >= record.top_stamp() + from_ms(STAMP_AGE_MAX_MS)

@@ -174,9 +174,9 @@ def step_down(cluster: Cluster) -> int:
 
 
 def expire(cluster: Cluster) -> int:
-    gc = cluster.members[0].node.cluster.replica.gc
-    put(cluster.client(0), b"key", b"v", ttl=3_000)
-    return time_until(cluster, lambda: gc.expired)
+    replica = cluster.members[0].node.cluster.replica
+    put(cluster.client(0), b"key", bytes(2000), ttl=3_000)
+    return time_until(cluster, lambda: replica.expired)
 
 
 def collect(cluster: Cluster) -> int:

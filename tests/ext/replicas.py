@@ -1,6 +1,6 @@
 """Records and checkpoints for tests of a replica."""
 
-from dynafast._ext.data.record import NEVER, Record
+from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import Replica
 
 PARTITIONS = 4
@@ -9,7 +9,7 @@ NOW = 1_700_000_000 * SECOND
 
 
 def value(*, end: int = 0, counter: int = 1) -> Record:
-    return Record([(3, counter, NOW)], [(3, counter, NOW, b"1" * 16, b"v", [], end)], last=end or NEVER)
+    return Record([(3, counter, NOW)], [(3, counter, NOW, b"1" * 16, b"v", [], end)])
 
 
 def checkpoint(replica: Replica) -> None:

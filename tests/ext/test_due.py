@@ -48,17 +48,17 @@ def drain(replica, budget=50):
         pass
 
 
-def assert_empty(disk, replica):
-    assert (disk.object_keys(), replica.gc.index.items()) == ([], {})
+def assert_swept(disk, replica):
+    """Check that only markers are left, and that no page of the index is due."""
+    assert {replica.read(key).expiry() for key in disk.object_keys()} == {0}
     assert not replica.gc.index.is_pending(LATER)
-    assert {replica.trees.root(partition) for partition in range(PARTITIONS)} == {started(Disk()).trees.root(0)}
 
 
 def test_many_runs_are_read_in_key_order_and_each_record_once():
     disk, replica = with_runs(KEYS, 300)
     drain(replica)
     assert disk.keys_read == sorted(KEYS)
-    assert_empty(disk, replica)
+    assert_swept(disk, replica)
 
 
 def test_open_pages_are_pending_and_counted():
@@ -66,25 +66,25 @@ def test_open_pages_are_pending_and_counted():
     assert step(replica)
     assert replica.gc.index.is_pending(END)
     assert not replica.gc.index.is_pending(NOW - 10 * SECOND)
-    assert replica.gc.index.count(b"", LATER)[3] == 100
+    assert replica.gc.index.count(b"index/t", LATER)[3] == 100
 
 
 def test_a_restart_in_the_middle_of_the_merge_skips_no_record():
     disk, replica = with_runs(KEYS[:1500], 300)
-    while replica.gc.expired < 700:
+    while replica.expired < 700:
         step(replica)
     drain(replica := started_again(disk))
     assert not replica.journal.was_reset
-    assert_empty(disk, replica)
+    assert_swept(disk, replica)
 
 
-def test_a_key_on_two_pages_leaves_its_tree_once():
+def test_a_key_on_two_pages_loses_its_value_once():
     disk, replica = with_runs(KEYS[:10], 10)
     [(key, page)] = disk.scan(Family.META, b"index/t", b"index/u", limit=9)
     disk.write(Batch([(Family.META, key + b"again", page)]))
     drain(replica)
-    assert replica.gc.expired == 10
-    assert_empty(disk, replica)
+    assert replica.expired == 10
+    assert_swept(disk, replica)
 
 
 def test_pages_of_an_earlier_release_are_swept_too():
@@ -95,7 +95,7 @@ def test_pages_of_an_earlier_release_are_swept_too():
         batch.put(Family.META, key[:15] + key[23:], page)  # without the position
     disk.write(batch)
     drain(replica := started_again(disk))
-    assert_empty(disk, replica)
+    assert_swept(disk, replica)
 
 
 def started_again(disk):

@@ -129,20 +129,21 @@ def test_a_refused_write_leaves_tree_and_index_as_they_were() -> None:
     assert roots(replica) == before
 
 
-def test_a_sweep_reads_only_what_has_expired_and_deletes_it_with_its_hints() -> None:
+def test_a_sweep_reads_only_what_has_expired_and_leaves_markers_with_their_hints() -> None:
     replica = filled(Disk())
-    before = roots(replica)
     for number in range(1000, 1300):
         replica.merge(key(number), value(end=NOW + 10 * SECOND), TARGET if number % 2 else None)
+    before = roots(replica)
     assert sweep(replica, NOW + 9 * SECOND) == []
     assert replica.records_read == 0
-    assert sweep(replica, NOW + 15 * SECOND) == []
-    assert replica.records_read == replica.gc.expired == 300
+    assert set(sweep(replica, NOW + 15 * SECOND)) == {key(number) for number in range(1000, 1300)}
+    assert replica.records_read == replica.expired == 300
     assert roots(replica) == before
-    assert replica.hints.pending == replica.gc.index.items() == {}
-    assert replica.hints.keys(TARGET, b"", 10) == []
-    replica.merge(key(1000), value(end=NOW + 10 * SECOND))  # a copy that was still in flight
-    assert replica.read(key(1000)) is None
+    assert len(replica.hints.keys(TARGET, b"", 300)) == 150
+
+    # A copy that was still in flight does not bring the bytes back.
+    replica.merge(key(1000), value(end=NOW + 10 * SECOND))
+    assert [version[4] for version in replica.read(key(1000)).versions] == [None]
 
 
 def test_small_steps_scan_a_page_once_and_a_refused_one_skips_no_record(monkeypatch):
@@ -157,7 +158,7 @@ def test_small_steps_scan_a_page_once_and_a_refused_one_skips_no_record(monkeypa
     with patch.object(disk, "write", side_effect=StoreError("full")), pytest.raises(StoreError):
         step()
     assert all(step() for _ in range(9))
-    assert (replica.gc.expired, disk.scan.call_count) == (100, 1)
+    assert (replica.expired, disk.scan.call_count) == (100, 1)
     assert not step()
 
 
@@ -171,7 +172,7 @@ def test_random_ttls_share_pages_and_each_record_is_read_once_on_time() -> None:
     assert len(list(stored(disk, Family.META, b"index/", b"index0"))) < 50
     for count in range(1, 1001, 37):
         sweep(replica, ends[count - 1] + 5 * SECOND)
-        assert replica.records_read == replica.gc.expired == count
+        assert replica.records_read == replica.expired == count
 
 
 def test_renewing_a_ttl_adds_nothing_to_the_index_but_shortening_it_does() -> None:
@@ -180,11 +181,10 @@ def test_renewing_a_ttl_adds_nothing_to_the_index_but_shortening_it_does() -> No
         replica.merge(key(1), value(end=NOW + counter * DAY, counter=counter))
     assert NOW + DAY <= replica.gc.index.items()[key(1)] < NOW + 2 * DAY
     assert sweep(replica, NOW + 48 * DAY) == []
-    assert (replica.records_read, replica.gc.expired) == (1, 0)
+    assert (replica.records_read, replica.expired) == (1, 0)
     replica.merge(key(1), value(end=NOW + 48 * DAY + SECOND, counter=50))
-    assert sweep(replica, NOW + 48 * DAY + 5 * SECOND) == [key(1)]  # only a round can delete it before the 49th day
-    sweep(replica, NOW + 49 * DAY + 5 * SECOND)
-    assert replica.gc.expired == 1
+    assert set(sweep(replica, NOW + 48 * DAY + 5 * SECOND)) == {key(1)}
+    assert replica.expired == 1
 
 
 def test_a_tombstone_stays_a_candidate_until_it_is_collected() -> None:
@@ -249,7 +249,7 @@ def test_a_sweep_continues_past_a_corrupt_record() -> None:
     disk.reopen()
     replica = started(disk)  # or the sweep would find the records in the cache
     sweep(replica, NOW + DAY)
-    assert replica.gc.expired == 2
+    assert replica.expired == 2
     assert replica.corrupt_keys == {key(0), key(1)}
 
 
@@ -272,7 +272,7 @@ def test_the_scrub_finds_bit_rot_a_wrong_leaf_and_what_the_index_lacks_beside_wr
     assert replica.corrupt_keys == {key(5)}
     assert replica.trees.corrected == 1
     sweep(replica, NOW + DAY)
-    assert replica.gc.expired == 1
+    assert replica.expired == 1
     replica.restore(key(5), value())
     before = roots(replica)
     disk.drop_trees()

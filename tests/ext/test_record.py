@@ -354,6 +354,12 @@ def test_decode_of_any_valid_encoding_gives_the_record(record: oracle.Record, rn
     assert decoded.encode() == native(record).encode()
 
 
+def test_decode_ignores_the_timestamp_that_the_last_release_puts_first() -> None:
+    record = Record([(1, 1, 5)], [(1, 1, 5, bytes(16), b"value", (), 9)])
+    stored = cbor2.dumps([9, *cbor2.loads(record.encode())])
+    assert Record.decode(stored).encode() == record.encode()
+
+
 def test_decode_of_a_record_larger_than_any_value_round_trips() -> None:
     rows = [(n, 1, 0, bytes(16), bytes([n]) * 8_000_000) for n in range(3)]
     record = Record([row[:3] for row in rows], rows)

@@ -185,9 +185,7 @@ class ReplicaMachine(RuleBasedStateMachine):
             if actors is None:
                 del self.model.held[key]
             else:
-                it.record = Record(
-                    [e for e in it.record.context if e[0] not in actors], it.record.versions, it.record.last
-                )
+                it.record = Record([e for e in it.record.context if e[0] not in actors], it.record.versions)
 
     @rule(key=keys, right=st.booleans())
     def compare(self, key: bytes, right: bool) -> None:

@@ -119,7 +119,7 @@ def item(a: Record) -> list[list[list[Any]]]:
 
 
 def parse(thing: object) -> Record:
-    """Return the record that a decoded CBOR item is. Raises ValueError if it is none. Its last end is not read."""
+    """Return the record that a decoded CBOR item is. Raises ValueError if it is none. It skips a leading time."""
     if isinstance(thing, list) and len(thing) == 3 and type(thing[0]) is int and 0 <= thing[0] < U64 - 1 and thing[1]:
         thing = thing[1:]
     if not (isinstance(thing, list) and len(thing) == 2 and all(isinstance(part, list) for part in thing)):

@@ -148,7 +148,8 @@ def test_a_lost_record_excuses_only_earlier_touches_of_its_key(key, is_before, i
     for step in reversed(steps) if is_before else steps:
         step()
         stage.wait(0.01)
-    assert bool(excuses.for_lost_touch(stage.history(KEY), *seen.sole)) is is_excused
+    [(write, end)] = seen.expiries.items()
+    assert bool(excuses.for_lost_touch(stage.history(KEY), write, end)) is is_excused
 
 
 @pytest.mark.parametrize(

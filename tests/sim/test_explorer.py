@@ -80,14 +80,6 @@ def test_an_injected_bug_is_found_and_shrunk_and_its_command_replays_it():
         assert replay(schedule) == []
 
 
-@pytest.mark.parametrize("bug", ["sweep-forgets-rank", "stale-stamp-accepted"])
-@pytest.mark.compiled_bugs
-def test_a_forgotten_rank_is_found(bug):
-    tallies = (explore(range(first, first + 25), ["ahead"], [bug]) for first in range(0, 500, 25))
-    found = next(tally for tally in tallies if tally.findings["lost"])
-    assert replay(found.examples["lost"].schedule) == []
-
-
 @pytest.mark.parametrize(
     ("bug", "faults", "finding"),
     [

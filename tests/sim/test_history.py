@@ -124,10 +124,11 @@ def test_a_touched_value_must_expire(stage):
         judge.check_read(history, history.begin_read(), rows, None, strict=False, client="test")
 
 
-def test_a_delete_that_writes_nothing_must_hold(stage):
+def test_a_delete_must_hold_even_if_all_nodes_have_forgotten_it(stage):
     history = stage.history(KEY)
     stage.put(stage.hosts[0], KEY, b"ada", overwrite=True)
-    stage.wait(4)
-    judge.acknowledge_empty_delete(history, history.begin_read(), unasked=1, strict=False, client="test")
-    with pytest.raises(ViolationError, match="delete-holds"):
-        judge.check_final(history, merged_record(stage.sim, KEY))
+    before = merged_record(stage.sim, KEY)
+    stage.wait(1)
+    stage.put(stage.hosts[0], KEY, None, overwrite=True)
+    with pytest.raises(ViolationError, match="one-outcome"):
+        judge.check_final(history, before)

@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 
 from dynafast._ext.client.arguments import as_bytes, as_pair
 from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, BaseCalls, Step
-from dynafast.client.calls.keys import needs_tombstone
 from dynafast.client.calls.misses import may_delete_unread
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import BulkError, DynafastError
@@ -88,8 +87,7 @@ class BulkCalls(BaseCalls):
         writes = []
         for key, found in zip(keys, read, strict=True):
             if isinstance(found, GetResult):
-                if needs_tombstone(found):
-                    writes.append((PutResult, key, None, found.context, options, None))
+                writes.append((PutResult, key, None, found.context, options, None))
             elif may_delete_unread(found, reads):
                 writes.append((PutResult, key, None, None, options, None))
             else:

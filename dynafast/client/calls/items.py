@@ -12,7 +12,7 @@ from dynafast.advice import without_degrade
 from dynafast.client.calls.atomic import atomic_value, fence_option
 from dynafast.client.calls.base import BATCH_COUNT, Step
 from dynafast.client.calls.bulk import BulkCalls, key_batches, note_failures
-from dynafast.client.calls.keys import can_touch
+from dynafast.client.calls.keys import can_touch, touched_value
 from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
@@ -290,12 +290,12 @@ class ItemCalls(BulkCalls, ScanCalls):
     def _touch_all(
         self, keys: list[bytes], reads: dict[str, object], options: dict[str, object], timeout: float | timedelta | None
     ) -> Generator[Step, Any, set[bytes]]:
-        """Touch those keys that have no siblings and that nobody writes meanwhile, and return them."""
+        """Touch those keys that nodes can touch and that nobody writes meanwhile, and return them."""
         read = yield from self._get_all(keys, reads, timeout)  # unlike a range, a get tells whether nodes can touch
         _raise_first(read)
         options = options | {"only": True, "touch": True}
         writes = {
-            key: (PutResult, key, found.value, found.context, options, None)
+            key: (PutResult, key, touched_value(found), found.context, options, None)
             for key, found in zip(keys, read, strict=True)
             if isinstance(found, GetResult) and can_touch(found)
         }

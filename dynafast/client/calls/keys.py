@@ -7,7 +7,7 @@ from typing import Any
 from dynafast._ext.client.arguments import as_key, as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
 from dynafast.client.calls.base import BaseCalls, CallSteps, Step, asked
-from dynafast.client.calls.misses import Miss, may_delete_unread, miss_in, unproven_miss
+from dynafast.client.calls.misses import may_delete_unread, unproven_miss
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import OverloadedError, RefusedError, UnavailableError
 
@@ -69,7 +69,8 @@ class KeyCalls(BaseCalls):
     ) -> Generator[Step, Any, PutResult | None]:
         """Delete what *context* covers; without one, all values. Return None if no value was found.
 
-        Without a context and with *overwrite*, the delete also takes what is written between its read and its write.
+        Without a context and with *overwrite*, the delete also takes every earlier write that its read has missed. So
+        it is written even if the read finds nothing.
         """
         reads, options = self._change_options(**quorums)
         self._limit(timeout)
@@ -87,9 +88,9 @@ class KeyCalls(BaseCalls):
         if found.found:
             return (yield from self._writing(PutResult, key, None, found.context, options, None))
         self._check_may_write()
-        if overwrite and needs_tombstone(found):
+        if overwrite:
             yield from self._writing(PutResult, key, None, found.context, options, None)
-        elif not overwrite and (unproven := unproven_miss(found)):
+        elif unproven := unproven_miss(found):
             raise unproven
         return None
 
@@ -107,7 +108,7 @@ class KeyCalls(BaseCalls):
     def touch(
         self, key: bytes | str, ttl: float | timedelta | None, **options: Any
     ) -> Generator[Step, Any, PutResult | None]:
-        """Give the key's value another expiry, or merge its siblings as an update does. Return None if it has none."""
+        """Give the key's value, or each of its siblings, another expiry. Return None if it has no value."""
         return self._replace(key, None, ttl=ttl, **options)
 
     def _replace(
@@ -140,13 +141,15 @@ class KeyCalls(BaseCalls):
                 if function is None and not found.found:
                     self._check_may_write()
                     return None
-                value = yield from asked(_resolved, found)
-                new = value if function is None else (yield from asked(function, value))
-                if not isinstance(new, (bytes, str)):
-                    raise TypeError(f"the update function must return bytes or str, not {type(new).__name__}")
                 options.pop("touch", None)
                 if function is None and can_touch(found):
                     options["touch"] = True
+                    new: object = touched_value(found)
+                else:
+                    value = yield from asked(_resolved, found)
+                    new = value if function is None else (yield from asked(function, value))
+                if not isinstance(new, (bytes, str)):
+                    raise TypeError(f"the update function must return bytes or str, not {type(new).__name__}")
                 options.pop("ttl", None)
                 new_ttl = ttl if function is None else self.ttl_after_update(found, ttl, keep_ttl=keep_ttl)
                 if new_ttl is not None:
@@ -163,13 +166,13 @@ class KeyCalls(BaseCalls):
 
 
 def can_touch(found: GetResult) -> bool:
-    """Whether the expiry of what was read can change without a new version: it has no siblings, and all nodes can."""
-    return len(found.versions) == 1 and bool(found._flags() & CAN_TOUCH)
+    """Whether nodes can change the expiry of all that was read. Those of release 0.5.0 cannot do that for siblings."""
+    return bool(found._flags() & CAN_TOUCH)
 
 
-def needs_tombstone(found: GetResult) -> bool:
-    """Whether a delete without a context must write: the key has a value, or may have one that the read missed."""
-    return found.found or miss_in(found._flags()) is not Miss.PROVEN
+def touched_value(found: GetResult) -> bytes:
+    """Return the value that a touch carries. It is not stored, so siblings need no resolver."""
+    return found.versions[-1].value
 
 
 def _resolved(found: GetResult) -> bytes | None:

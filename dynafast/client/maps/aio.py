@@ -189,7 +189,7 @@ class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
         return await self._renew(ttl, options, self._renew_item)
 
     async def _renew(self, ttl: float | timedelta | None, options: RenewOptions, renew_item: Callable[..., Any]) -> int:
-        """Renew the items in batches. Those that need a resolver or a second attempt go to *renew_item*."""
+        """Renew the items in batches. Those that need a call of their own go to *renew_item*."""
         check_names("renew()", options, RenewOptions)
         if (ttl := self._or_default(ttl)) is None:
             raise BadRequestError("renew() needs a TTL: pass ttl to it, or to sorted_map()")

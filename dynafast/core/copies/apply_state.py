@@ -12,7 +12,7 @@ from typing import Any
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register
-from dynafast._ext.data.record import NEVER, Record
+from dynafast._ext.data.record import Record
 from dynafast._ext.data.values import END_MAX
 from dynafast._ext.states import StatePage
 from dynafast.errors import BadRequestError
@@ -62,14 +62,12 @@ def new_record(writer: Writer, row: Row, seen: Record, marks: tuple[int, ...]) -
     if row.flags & APPENDS:
         kept = zip(seen.versions, seen.expiries, seen.marks, strict=True)
         versions = [(*version, (), *rest) for version, *rest in kept if version[0] == writer.actor]
-    last = max(seen.last, writer.time + AGE_MAX)
     for number, (value, expiry) in enumerate(row.values or [(None, 0)]):
         counter, time = writer.counter + number, writer.time + number
         write_id = (writer.actor << 64 | counter).to_bytes(16, "big")
         versions.append((writer.actor, counter, time, write_id, value, (), expiry, marks))
-        last = max(last, expiry or (0 if value is None else NEVER))
     context = [entry for entry in seen.context if entry[0] != writer.actor]
-    return Record([*context, versions[-1][:3]], versions, last)
+    return Record([*context, versions[-1][:3]], versions)
 
 
 def is_listed(writer: Writer, register: Register) -> bool:

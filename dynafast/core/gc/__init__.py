@@ -1,9 +1,9 @@
 """Expiry and garbage collection (GC): how records leave the disk without an older value coming back.
 
-`sweep` reads the expiry index. Each record that is due takes one of four paths:
+No record goes until all members agree. `sweep` reads the expiry index. Each record that is due takes one of four paths:
 
-* **A record in which everything has expired**, including all that it held earlier, needs no agreement. `sweep` deletes
-  it on each node.
+* **An expired ordinary value** is collected as a tombstone is. While that cannot be done, `sweep` drops its bytes on
+  each node, and leaves a marker to be collected.
 * **An expired atomic value** is collected as a tombstone is, once the `watermark` of every member has passed its
   expiry. While that cannot be done, `atomic_expiry` turns a page of them into tombstones, which needs only a majority.
 * **A tombstone** needs every member. So does any other record that has no valid value left. In `by_page`, the replicas

@@ -1,15 +1,16 @@
-"""Deletes the records that have expired, and finds those that garbage collection may delete, from the expiry index.
+"""Finds expired values and other garbage in the expiry index, and drops the values that GC cannot take in time.
 
-Values with a TTL expire in great numbers, and also while a member is away. So they are deleted without an
-agreement. A record knows when everything that it has ever held has expired (`Record.last`). Each node then deletes the
-record by itself. A copy that is still in flight has expired too, wherever it arrives, and is not merged
-(`Replica.is_over`).
+No node deletes a record by itself. An expired value has replaced older ones, which a node beyond a network partition
+may still have, and may even extend. So its record waits for the agreement of all members, as a tombstone does.
+
+Its bytes do not wait, since values with a TTL expire in great numbers, and also while a member is away. Each node
+replaces them by a small *marker*, which keeps the version's dot, rank and digest. If a touch turns out to have extended
+the value elsewhere, a merge brings it back.
 
 This rests on clocks. Nodes tell each other their timestamps in heartbeats and when they connect, and follow the one
 that is ahead. MARGIN_MS covers the time that a timestamp takes to reach a peer.
 
-May not: delete anything that a client could still see anywhere. The simulator has an injected bug for each safeguard:
-`ends-apart`, `ended-put`, `end-of-newest` and `endless-context`.
+May not: drop a value that a client could still see anywhere.
 """
 
 from contextlib import suppress
@@ -39,7 +40,7 @@ REVIEW_MAX_NS = 600_000_000_000  # but no more than this
 WARNING_NS = 10_000_000_000  # between two warnings of lowered ranks
 
 assert MARGIN_MS * 1_000_000 > PING_NS + HOPELESS_NS + 2 * LOOK_NS, (
-    "Before a record is swept, every peer must have heard this node's time, or have closed its connection."
+    "Before a value is dropped, every peer must have heard this node's time, or have closed its connection."
 )
 
 
@@ -79,12 +80,16 @@ class Sweep(BackgroundTask):
 
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
-        return {"expired": self.cluster.replica.gc.expired}
+        return {"expired": self.cluster.replica.expired}
 
     @property
     def deferred_until(self) -> int:
-        """The timestamp by which the sweep looks again at every expired atomic value that it has left to GC."""
+        """The timestamp by which the sweep looks again at every expired value that it has left to GC."""
         return self._triage.deferred_until
+
+    def hurry(self, *, is_erasing: bool) -> None:
+        """Say whether a compaction waits. Meanwhile the sweep drops ordinary values itself, as soon as they expire."""
+        self._triage.is_erasing = is_erasing
 
     def tick(self, now_ns: int) -> None:
         """Read some more pages. Also warn if a write has lowered the rank of its key: only GC may forget a rank."""

@@ -1,7 +1,7 @@
 """Decides whether a get that finds nothing proves that its key has no value.
 
 It does not while a write may be out of the get's sight: beyond a network partition, or in a hint. The node is then *in
-doubt*. A delete writes its tombstone even if it has found nothing, and only agreed GC removes that tombstone.
+doubt*. Web sessions and the deletes of items rely on that, since they act on a miss.
 
 A node is *settled* if it reaches every member and holds no hints, and it says so in its responses to heartbeats. Doubt
 begins when any member is not settled, and whenever this node may have missed that: at its start, with a new connection,

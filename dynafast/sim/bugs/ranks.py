@@ -26,10 +26,7 @@ BUGS = {
     "ack-beaten-retry": Bug("put-that-races-the-first-overwrite", HIDDEN),
     "overwrite-beside-an-update": Bug("overwrite-among-updates", INEXACT),
     "new-home-does-not-ask": Bug("update-at-a-new-home-that-lags", INEXACT),
-    "sweep-forgets-rank": Bug("future-rank-on-a-replica-that-is-down", HIDDEN),
     "gc-forgets-rank": Bug("future-rank-in-a-context", HIDDEN),
-    "marker-keeps-value": Bug("future-rank-outlasts-its-value", ("story: keeps only the rank",)),
-    "marker-hides-touch": Bug("future-rank-touched-beyond-a-partition", ("story: the touch brings",)),
     "stale-stamp-accepted": Bug("stamp-below-a-rank-that-the-home-missed", DROPPED),
     "stale-retry-succeeds": Bug("retry-below-a-forgotten-rank", DROPPED, instead(exchange, "STAMP_AGE_MAX_MS", 10**9)),
     "stale-state-succeeds": Bug(
@@ -40,7 +37,7 @@ BUGS = {
     "seat-reports-no-rank": Bug(
         "restore-over-a-future-rank-without-pages",
         DROPPED,
-        instead(apply, "without_values", lambda record: Record(record.context, (), record.last)),
+        instead(apply, "without_values", lambda record: Record(record.context)),
     ),
     "home-without-handover": Bug(
         "updates-while-views-differ", INEXACT, instead(Handover, "_objections", lambda _: set())

@@ -3,6 +3,6 @@
 from dynafast.sim.bugs.patches import Bug
 
 BUGS = {
-    "replace-lowers-last": Bug("ttl-shortened-unread", ("digests-true",)),
+    "replace-shortens-unread": Bug("ttl-shortened", ("story: the index has the earlier time", "index-complete")),
     "replace-without-erasure": Bug("session-renewed-unread", ("digests-true", "story: each replaced value")),
 }

@@ -4,17 +4,19 @@ from bisect import bisect_left
 
 from xxhash import xxh3_64_intdigest
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.data.merkle import MerkleTree
 from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.data.replica import Replica
 from dynafast.errors import CorruptRecordError
+from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import partition_at
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.disk import Disk, hinted_for, issued_in, record_of
 
 LEAVES = 256
-GROUP = 1 << 28  # expired records are deleted in groups of this many HLC units
-RETRY_EXPIRING = 5000 << 16  # a record outlasts its write by at least 5 s, in HLC units
+# The sweep may put a record off for so long after its expiry and its timestamps, in HLC units.
+GRACE = from_ms(2 * TIMEOUT_MAX_MS)
 
 
 def check_derived(name: str, disk: Disk, replica: Replica) -> None:
@@ -45,8 +47,14 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
         if partition not in corrupt and not _has_true_pieces(replica, partition, held):
             raise ViolationError("trees-true", f"a piece in partition {partition} at {name} differs from its records")
         for key, record in held.items():
-            if record.expiry() != NEVER and (key not in indexed or indexed[key] > record.last + GROUP):
+            if record.expiry() != NEVER and (key not in indexed or indexed[key] > _due(record, replica)):
                 raise ViolationError("index-complete", f"the expiry index of {name} misses {key[8:]!r}")
+
+
+def _due(record: Record, replica: Replica) -> int:
+    """Return the timestamp by which the index must bring up a record that is not permanent."""
+    newest = max(record.top_stamp(), *(time for _, _, time in record.context))
+    return max(record.expiry(), max(newest, replica.gc.over) + GRACE)
 
 
 def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> None:
@@ -54,8 +62,8 @@ def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> 
 
     Raises:
         ViolationError: ``digests-true``: an entry is not that of the stored record, or allows a write to replace it
-            unread although it has hints, a dot of this start, no value, or a `last` that its versions do not imply;
-            or it does not tell whether the replaced value expires.
+            unread although it has hints, a dot of this start, or no value; or it does not tell whether the replaced
+            value expires.
     """
     digests = replica.hot.digests
     for key in sorted(keys - set(disk.staged)) if digests.size and not disk.tampered else ():
@@ -77,8 +85,7 @@ def _is_described(record: Record, *, expiring: bool) -> bool:
     """Whether a record's digest, with the mark *expiring*, tells all that a write needs to know about its expiry."""
     if not expiring:
         return not any(record.expiries) and record.expiry() == NEVER
-    retries_end = [max(version[2], record.top_stamp()) + RETRY_EXPIRING for version in record.versions]
-    return all(record.expiries) and record.last == max(*record.expiries, *retries_end)
+    return all(record.expiries) and all(value is not None for *_, value in record.versions)
 
 
 def _has_true_pieces(replica: Replica, partition: int, records: dict[bytes, Record]) -> bool:

@@ -24,10 +24,10 @@ from dynafast.protocol import Op
 from dynafast.sessions.rules import MARKER_MARGIN_MS
 from dynafast.sim.checks.atomic import AtomicHistory
 from dynafast.sim.checks.clocks import NEVER, offset_of
-from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
+from dynafast.sim.checks.history import KeyHistory, ViolationError
 from dynafast.sim.checks.holdings import covers
 from dynafast.sim.checks.losses import ACKNOWLEDGED, SILENT, Cause, Loss
-from dynafast.sim.checks.writes import Deletion, Dot, Write, over_before, unreplaced
+from dynafast.sim.checks.writes import Deletion, Dot, Write, unreplaced
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host, Process
@@ -38,7 +38,6 @@ RARE_CASES = "reference/consistency.md"
 FEED = "reference/feed-guarantees.md"
 GATEWAY = "reference/dynamodb-guarantees.md"
 
-NOTICE_NS = 3 * SECOND  # how long nodes may take to notice a partition
 SICK_NS = 10 * SECOND  # how long calls may fail after a machine fell sick
 RETRY_LEAD_NS = 60 * SECOND  # a retry does not lose to a timestamp that is further ahead
 NOT_BY_REPLICAS = 0b101  # the flags of a receipt that is sloppy, or counts none of the key's own replicas
@@ -83,12 +82,6 @@ class Excuse(Enum):
         RARE_CASES,
     )
     CLOCK_ERROR = "Writes that are closer together than the error of those clocks can win in either order.", RARE_CASES
-    FORGOTTEN_WINNER = "Nodes forget a key once all that they know of it has expired.", RARE_CASES
-    DELETE_BEFORE_DOUBT = (
-        "A delete before that is kept only until the deleted value's TTL is over, and is not written at all if it finds"
-        " nothing.",
-        RARE_CASES,
-    )
     RETRIED_OVERWRITE = (
         "A retry keeps its timestamp, so A wins. If A's timestamp is more than a minute ahead, B fails as uncertain"
         " instead.",
@@ -477,14 +470,6 @@ def for_earlier_winner(history: KeyHistory, winner: Write, loser: Write) -> Excu
     return for_beaten_retry(history, loser, winner)
 
 
-def for_late_arrival(history: KeyHistory, shown: Write, later: Write, now_ns: int) -> Excuse | None:
-    """Excuse that a sloppy or lost write is *shown*, if a *later* overwrite may have expired before the two met."""
-    is_missable = not shown.bit & history.strict or for_missed_write(history, shown, later.started_ns)
-    if is_missable and later.bit & union(for_absence(history, later.bit, 0, now_ns, 0)):
-        return Excuse.FORGOTTEN_WINNER
-    return None
-
-
 def for_late_refusals(sim: SimulatedCluster, host: Host, count: int) -> Excuse | None:
     """Excuse that a healthy node has responded with ``late`` so often.
 
@@ -519,38 +504,11 @@ def for_surviving_delete(history: KeyHistory, delete: Write) -> Reasons:
     return reasons
 
 
-def for_surviving_empty_delete(history: KeyHistory, reading: Reading, *, unasked: int, strict: bool) -> Reasons:
-    """Say which writes may survive a delete that has just written nothing, since its *reading* found nothing.
-
-    It can miss a value that came just before a partition was noticed, or whose W was no more than the *unasked*
-    replicas. A value that it missed because of an expiry may return, as after any expiry.
-    """
-    began_ns = reading.started_ns
-    earlier = over_before(history.writes, began_ns)
-    missable = earlier & ~reading.must if strict else earlier
-    reasons = {
-        Excuse.SLOPPY_READ: sum(write.bit for write in history.writes if write.quorum <= unasked),
-        Excuse.DELETE_BEFORE_DOUBT: missable & ~over_before(history.writes, began_ns - NOTICE_NS),
-        Excuse.LOST_DISK: missable & union(for_missed_writes(history, began_ns, [Cause.DISK])),
-    }
-    reasons |= for_missed_writes(history, began_ns)
-    expired = for_expiry(history, history.now, began_ns)
-    _add_losers(history, earlier & ~union(reasons), 0, expired)
-    return reasons | {Excuse.FORGOTTEN_WINNER: union(expired)}
-
-
 def for_undone_delete(history: KeyHistory, deletion: Deletion, since_ns: int | None) -> Reasons:
     """Say which earlier writes may be shown after a delete, by a read that began at *since_ns*; None: at the end."""
     reasons: Reasons = defaultdict(int, deletion.spared)
-    if excuse := _for_any(loss for loss in history.losses.events if loss.at_ns >= deletion.began_ns):
-        reasons[excuse] |= deletion.borrowed
-    tombstone = deletion.tombstone
-    if tombstone is not None and since_ns is not None and (excuse := for_missed_write(history, tombstone, since_ns)):
+    if since_ns is not None and (excuse := for_missed_write(history, deletion.tombstone, since_ns)):
         reasons[excuse] |= deletion.earlier
-    history.clocks.refresh()
-    is_missable = not deletion.strict or (tombstone is not None and history.losses.of(tombstone, SILENT))
-    if is_missable and not history.clocks.is_calm(deletion.began_ns):  # a leap ends the TTL of its tombstone
-        reasons[Excuse.DELETE_BEFORE_DOUBT] |= deletion.earlier
     return reasons
 
 
@@ -610,26 +568,6 @@ def for_lost_touch(history: KeyHistory, write: Write, end: int) -> Excuse | None
     """
     began_ns = write.touched_ns.get(end, NEVER)
     return _for_any(loss for loss in history.losses.events if loss.cause in ACKNOWLEDGED and loss.at_ns >= began_ns)
-
-
-def for_return(history: KeyHistory, write: Write) -> Excuse | None:
-    """Excuse that a write is shown after it was replaced or deleted."""
-    return _for_outlasting(history, write)
-
-
-def _for_outlasting(history: KeyHistory, write: Write) -> Excuse | None:
-    """Excuse a value that a touch may have extended while other nodes replaced it, and then forgot the expired key."""
-    replacements = [other for other in history.writes if other.acked_ns and other.replaces(write)]
-    if not (write.touched and replacements):
-        return None
-    clocks = history.clocks
-    clocks.refresh()
-    latest_ns = history.now + clocks.highest_since(write.started_ns)
-    have_expired = all(
-        not clocks.is_calm(one.started_ns) if one.value is None else _for_expiry_of(history, one, latest_ns, 0)
-        for one in (write, *replacements)
-    )
-    return Excuse.FORGOTTEN_WINNER if have_expired else None
 
 
 def for_stranded_retry(history: KeyHistory, write: Write, dot: Dot, known: int) -> Excuse | None:

@@ -10,7 +10,7 @@ fallbacks.
 
 from bisect import bisect
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import partial
 
@@ -100,14 +100,14 @@ class Shown:
         covers: what the context covers: actor -> counter.
         seen: the set of writes that the client has seen now, directly or through others.
         values: the values of these versions; deletes have none.
-        sole: if a get has shown one version, its write and its expiry.
+        expiries: the write of each version that a get has shown, with its expiry.
     """
 
     context: bytes | None
     covers: dict[int, int]
     seen: int
     values: tuple[bytes, ...]
-    sole: tuple[Write, int] | None = None
+    expiries: dict[Write, int] = field(default_factory=dict)
 
 
 NOTHING = Shown(None, {}, 0, ())
@@ -270,22 +270,34 @@ class KeyHistory:
         self._overwrites_at[host] = overwrites
 
     def begin_touch(self, id: bytes, basis: Shown, client: str, ttl_ns: int) -> None:
-        """Note that a client is about to change the expiry of the one version that it was shown."""
-        assert basis.sole is not None
-        write = self.by_id[id] = basis.sole[0]  # a node that wrote the value again would give it this id
+        """Note that a client is about to change the expiry of the versions that it was shown.
+
+        That also applies to a sibling which it took for expired, if another touch has extended that one meanwhile.
+        """
         earliest_ns = self.now + self.clocks.lowest(0) + ttl_ns
-        write.earliest_ns = min(write.earliest_ns, earliest_ns) if write.touched else earliest_ns
-        write.touched = True
-        write.touched_ns.setdefault(basis.sole[1], self.now)
-        self.note(lambda: f"{client} touches w{write.index} ttl={ttl_ns // MS}")
+        for write, end in basis.expiries.items():
+            self.by_id[id] = write  # a node that wrote the value again would give it this id
+            if not write.touched:
+                write.touched, write.earliest_ns = True, earliest_ns
+            write.touched_ns.setdefault(end, self.now)
+        covered, _ = self.covered_by(basis.covers)
+        for write in self.writes:
+            if write.touched and (write in basis.expiries or write.bit & covered & ~basis.seen):
+                write.earliest_ns = min(write.earliest_ns, earliest_ns)
+        self.note(lambda: f"{client} touches {members(sum(one.bit for one in basis.expiries))} ttl={ttl_ns // MS}")
 
     def acknowledge_touch(self, basis: Shown, *, strict: bool) -> None:
-        """Note that a touch was answered with ok: the expiry that its client had read is over."""
-        assert basis.sole is not None
-        write, end = basis.sole
-        if len(write.dots) == 1 and write.acked_ns and not write.resent:  # else a later copy may replace this one
-            write.extended.setdefault(end, (self.now, strict))
-        self.note(lambda: f"touch of w{write.index} ok {'strict' if strict else 'sloppy'}")
+        """Note that a touch was answered with ok: the expiries that its client had read are over.
+
+        Among siblings, one may have expired between the read and the touch.
+        """
+        now = self.clocks.latest_time()
+        for write, end in basis.expiries.items():
+            is_extended = len(basis.expiries) == 1 or not 0 < end <= now
+            is_only_copy = len(write.dots) == 1 and write.acked_ns and not write.resent
+            if is_extended and is_only_copy:
+                write.extended.setdefault(end, (self.now, strict))
+        self.note(lambda: f"touch ok {'strict' if strict else 'sloppy'}")
 
     def drift(self) -> None:
         """Note that no seat has everything any more that was acknowledged until now: strict reads may miss it."""

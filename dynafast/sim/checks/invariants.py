@@ -23,7 +23,7 @@ from dynafast.sim.machines.disk import Disk, bare, record_of, stored_as
 from dynafast.sim.workloads.collections import members_of
 
 SLOPPY = 1  # a flag of receipts
-ENDED_MS = 20_000  # so long after its end, a record must be deleted
+ENDED_MS = 20_000  # so long after its expiry and the waiting time of GC, a record must be deleted
 DAMAGED = b"damaged"  # stands for a record that cannot be read
 
 
@@ -145,10 +145,10 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
         if None in roots:
             return f"{holders[roots.index(None)].name} has no tree of partition {partition}"
         for host, content in zip(holders, contents, strict=True):
-            now = host.node.coordinator.time - from_ms(ENDED_MS)
-            if any(data != DAMAGED and Record.decode(data).last < now for data in content.values()):
+            now = host.node.coordinator.time - from_ms(ENDED_MS + sim.options.gc_wait_ms)
+            if any(data != DAMAGED and _has_ended(key, Record.decode(data), now) for key, data in content.items()):
                 return f"{host.name} holds a record of partition {partition} that has expired"
-        now = max(host.node.coordinator.time for host in holders)
+        now = sim.clocks.latest_time()
         if any(content != contents[0] and _plain(content, now) != _plain(contents[0], now) for content in contents):
             who = " ".join(host.name for host in holders)
             if len(set(roots)) == 1 and not _is_expiry_half_done(contents):
@@ -157,6 +157,14 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
         if len(set(roots)) != 1:
             raise ViolationError("merkle-tells", f"equal records of partition {partition}, unequal roots")
     return None
+
+
+def _has_ended(key: bytes, record: Record, time: int) -> bool:
+    """Whether an ordinary record has had a value with a TTL, and all its timestamps and expiries are before *time*."""
+    if is_atomic_key(key) or not any(record.expiries):
+        return False
+    times = [entry[2] for entry in record.context]
+    return max(record.expiry(), record.top_stamp(), *record.expiries, *times) < time
 
 
 def uncollected(sim: SimulatedCluster, before: int) -> str | None:
@@ -196,13 +204,13 @@ def _by_partition(disk: Disk, partitions: int) -> dict[int, dict[bytes, bytes]]:
 def _plain(content: dict[bytes, bytes], now: int) -> dict[bytes, bytes]:
     """Return the records without the names of the writes that their versions replaced.
 
-    These names may differ between replicas if a write was retried. Values that have expired by *now* are left out too
-    if their rank was ahead, since each replica turns those into markers by itself.
+    These names may differ between replicas if a write was retried. Values that have expired by *now* are left out too,
+    since each replica turns those into markers by itself.
     """
     result = dict(content)
     for key, record in ((key, Record.decode(data)) for key, data in content.items() if data != DAMAGED):
         rows = zip(record.versions, record.expiries, record.marks, strict=True)
-        due = min(now, record.top_stamp())
+        due = 0 if is_atomic_key(key) else now
         versions: list[Any] = [
             (*dot, None if 0 < end < due else value, (), end, marks) for (*dot, value), end, marks in rows
         ]

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.data.record import Record
-from dynafast.sim.checks import excuses
+from dynafast.sim.checks import excuses, holdings
 from dynafast.sim.checks.excuses import Reasons, granted, unexcused, union, waiving
 from dynafast.sim.checks.history import ALL, KeyHistory, Kind, Reading, Shown, ViolationError, members, opened
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_before
@@ -28,19 +28,7 @@ def acknowledge(history: KeyHistory, write: Write, dot: Dot, time: int, *, stric
         strict = not excuses.for_stale_read(history, write.started_ns, strict=strict)
         earlier = over_before(history.writes, write.started_ns)
         spared = excuses.for_surviving_delete(history, write)
-        history.deletions.append(Deletion(write.started_ns, history.now, earlier, spared, strict, tombstone=write))
-
-
-def acknowledge_empty_delete(history: KeyHistory, reading: Reading, *, unasked: int, strict: bool, client: str) -> None:
-    """Expect the same of a delete that wrote nothing, since its *reading* of all but *unasked* replicas was empty."""
-    began_ns = reading.started_ns
-    history.note(lambda: f"{client} delete since {began_ns / MS:.3f} wrote nothing")
-    strict = not excuses.for_stale_read(history, began_ns, strict=strict)
-    earlier, deleted = over_before(history.writes, began_ns), history.deleted()
-    spared = excuses.for_surviving_empty_delete(history, reading, unasked=unasked, strict=strict)
-    others = earlier & ~union(spared) & ~deleted
-    borrowed = deleted | union(excuses.for_absence(history, others, deleted, history.now, began_ns))
-    history.deletions.append(Deletion(began_ns, history.now, earlier, spared, strict, borrowed))
+        history.deletions.append(Deletion(history.now, earlier, spared, strict, write))
 
 
 # ---- responses
@@ -69,7 +57,7 @@ def check_read(
         _check_touches_and_deletes(history, rows, began_ns)
         missable = partial(excuses.for_missed_writes, history, began_ns)
         check_fresh(history, reading, found, shown.seen, history.now, missable=missable)
-    return replace(shown, sole=(found[0][1], _expiry_of(rows[0]))) if len(found) == 1 else shown
+    return replace(shown, expiries={write: _expiry_of(row) for (_, write), row in zip(found, rows, strict=True)})
 
 
 def check_context(history: KeyHistory, found: Found, context: bytes | None) -> Shown:
@@ -149,10 +137,11 @@ def check_final(history: KeyHistory, record: Record | None) -> None:
     record = Record() if record is None else record
     rows: Rows = record.shown_at(0)
     shown, seen = [_written(history, row[3], row[4]) for row in rows], 0
+    live = [history.by_id[row[3]] for row in rows if not _had_expired(history, _expiry_of(row), history.now)]
     # By now every write is there that has taken effect, whether it was acknowledged or not.
     reading = Reading(history.now, ALL, history.gone_at_last, history.buried)
     for (actor, counter, time, id, value), end in zip(record.versions, record.expiries, strict=True):
-        is_marker = value is None and 0 < end < record.top_stamp() and id in history.by_id
+        is_marker = value is None and end > 0 and id in history.by_id
         write = _written(history, id, history.by_id[id].value if is_marker else value)
         history.know(write, (actor, counter))
         if (is_marker or value is not None) and write not in shown:
@@ -162,7 +151,7 @@ def check_final(history: KeyHistory, record: Record | None) -> None:
         is_live = value is not None and not _had_expired(history, end, history.now)
         if is_live and _is_back(history, write, (actor, counter), reading, seen):
             raise ViolationError("no-value-back", f"w{write.index} is back at the end", history)
-    _check_one_outcome(history, shown, {entry[0]: entry[1] for entry in record.context})
+    _check_one_outcome(history, live, None)
     _check_touches_and_deletes(history, rows, None)
     _check_newest(history, history.strict, shown, history.now)
     if lost := _lost(history, history.acked, seen, history.now, None):
@@ -197,10 +186,9 @@ def _lost(history: KeyHistory, due: int, seen: int, now_ns: int, since_ns: int |
 def _is_back(history: KeyHistory, write: Write, dot: Dot, reading: Reading, seen: int) -> bool:
     """Whether a version was replaced before a read began, and has no excuse for being shown."""
     if reading.dead.get(dot[0], 0) >= dot[1]:
-        return not granted(excuses.for_return(history, write))
+        return True
     if reading.gone & write.bit:
-        stranded = excuses.for_stranded_retry(history, write, dot, reading.must | seen)
-        return not granted(stranded or excuses.for_return(history, write))
+        return not granted(excuses.for_stranded_retry(history, write, dot, reading.must | seen))
     return False
 
 
@@ -212,15 +200,18 @@ def _check_siblings(history: KeyHistory, found: Found) -> None:
                 raise ViolationError("siblings-concurrent", detail, history)
 
 
-def _check_one_outcome(history: KeyHistory, shown: list[Write], covers: dict[int, int]) -> None:
-    """Check that a record with the context *covers* shows no value that one of its overwrites has beaten."""
+def _check_one_outcome(history: KeyHistory, shown: list[Write], covers: dict[int, int] | None) -> None:
+    """Check that a record with the context *covers* shows no value that one of its overwrites has beaten.
+
+    None stands for the end of the run. Every acknowledged overwrite counts then, even if no node remembers it.
+    """
     values = [write for write in shown if write.value is not None]
     if len(both := {write.index for write in values if write.overwrite}) > 1:
         raise ViolationError("one-outcome", f"the overwrites {sorted(both)} are siblings", history)
     for write in values:
         for other in history.writes[write.index + 1 :]:
             wins = other.overwrite and other.acked_ns and other.is_stamped_after(write)
-            if not (wins and all(covers.get(actor, 0) >= counter for actor, counter in other.dots)):
+            if not (wins and (covers is None or holdings.covers(covers, other.dots))):
                 continue
             history.clocks.refresh()
             if not granted(excuses.for_ignored_timestamps(history, other, write)):
@@ -234,19 +225,14 @@ def _check_touches_and_deletes(history: KeyHistory, rows: Rows, since_ns: int | 
         write, end = history.by_id[row[3]], _expiry_of(row)
         if _had_expired(history, end, history.now):
             continue
-        is_outdated = write.was_extended(end, since_ns)
-        if is_outdated and not granted(
-            excuses.for_lost_touch(history, write, end) or excuses.for_return(history, write)
-        ):
+        if write.was_extended(end, since_ns) and not granted(excuses.for_lost_touch(history, write, end)):
             raise ViolationError("touch-holds", f"w{write.index} has the expiry that a touch has replaced", history)
         for deletion in history.deletions:
-            if write.bit & deletion.earlier and (
-                since_ns is None or (deletion.strict and deletion.ended_ns < since_ns)
-            ):
-                is_back = unexcused(write.bit, excuses.for_undone_delete(history, deletion, since_ns))
-                if is_back and not granted(excuses.for_return(history, write)):
-                    detail = f"w{write.index} shown after the delete that returned at {deletion.ended_ns / MS:.3f} ms"
-                    raise ViolationError("delete-holds", detail, history)
+            is_due = since_ns is None or (deletion.strict and deletion.ended_ns < since_ns)
+            back = write.bit & deletion.earlier if is_due else 0
+            if back and unexcused(back, excuses.for_undone_delete(history, deletion, since_ns)):
+                detail = f"w{write.index} shown after the delete that returned at {deletion.ended_ns / MS:.3f} ms"
+                raise ViolationError("delete-holds", detail, history)
 
 
 def _check_newest(history: KeyHistory, due: int, shown: list[Write], now_ns: int) -> None:
@@ -268,11 +254,7 @@ def _check_newest(history: KeyHistory, due: int, shown: list[Write], now_ns: int
             for write in history.writes[winner.index :]
             if write.bit & due and 0 < winner.acked_ns < write.started_ns
         ]
-        needed = [
-            excuses.for_earlier_winner(history, winner, loser)
-            or (excuses.for_late_arrival(history, winner, loser, now_ns) if shown else None)
-            for loser in losers
-        ]
+        needed = [excuses.for_earlier_winner(history, winner, loser) for loser in losers]
         if all(needed):
             for excuse in set(needed):
                 granted(excuse)

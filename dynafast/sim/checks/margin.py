@@ -5,8 +5,8 @@ These rules are about the disks instead, and apply to every key, whoever uses it
 
 1. A write or an atomic state is on enough seats when its response leaves (``quorums-overlap``).
 2. A seat has one owner, and takes its records along when it moves (``one-owner``, ``quorums-overlap``).
-3. A disk deletes a record only if that has expired, is synced where it belongs (``copies-kept``), or is a tombstone
-   behind which no older value can return (``collected-safely``).
+3. A disk deletes a record only if that is synced where it belongs (``copies-kept``), or has no valid value and no
+   older value can return behind it (``collected-safely``).
 4. Other nodes hear of a member entry only once its node has synced it (``promise-is-synced``).
 
 The first rule establishes the margin, and the others cover every step that could reduce it. The modules `promises`,
@@ -58,7 +58,7 @@ class MarginWatch:
         self._votes = VoteWatch(sim)
         self._expiry = ExpiryWatch(sim, self._ownership)
         self._legacies: dict[tuple[int, int], list[Legacy]] = {}  # by partition and seat
-        self._forgotten_ns: dict[bytes, int] = {}  # object key -> when a disk last deleted it as expired or collected
+        self._forgotten_ns: dict[bytes, int] = {}  # object key -> when a disk last collected it
         # For each object key and replaced value: the highest GC epoch in which a node had it, and its expiry.
         self._replaced: defaultdict[bytes, dict[Dot, tuple[int, int]]] = defaultdict(dict)
 
@@ -196,8 +196,8 @@ class MarginWatch:
                 raise ViolationError("quorums-overlap", f"{detail} that {legacy.witness.name} had", history)
 
     def _is_garbage(self, key: bytes, record: Record, now: int) -> bool:
-        """Whether some node may have deleted a record as expired, or has begun to collect it."""
-        return record.last <= now or (key in self._forgotten_ns and not live_dots(key, record, now))
+        """Whether some node has begun to collect a record."""
+        return key in self._forgotten_ns and not live_dots(key, record, now)
 
     # ---- rule 3: deletions
 
@@ -220,17 +220,16 @@ class MarginWatch:
     def _check_deletion(self, host: Host, key: bytes, data: bytes) -> None:
         sim, record = self._sim, record_of(data)
         now = sim.clocks.latest_time()
-        if record.last > now:
-            waiting = self._waiting_for(host, key, data)
-            if not waiting:
-                return
-            if live_dots(key, record, now):
-                detail = f"{host.name} gives up its record of {key[8:]!r}, which {waiting[0].name} has not synced"
-                if host in waiting:
-                    detail = f"{host.name} deletes a value of {key[8:]!r}, although it has a seat of that key"
-                raise ViolationError("copies-kept", detail, sim.history_of(key[8:]))
-            if not excuses.granted(excuses.for_restored_key(sim, key[8:])):
-                self._check_collection(host, key, record, now)
+        waiting = self._waiting_for(host, key, data)
+        if not waiting:
+            return
+        if live_dots(key, record, now):
+            detail = f"{host.name} gives up its record of {key[8:]!r}, which {waiting[0].name} has not synced"
+            if host in waiting:
+                detail = f"{host.name} deletes a value of {key[8:]!r}, although it has a seat of that key"
+            raise ViolationError("copies-kept", detail, sim.history_of(key[8:]))
+        if not excuses.granted(excuses.for_restored_key(sim, key[8:])):
+            self._check_collection(host, key, record, now)
         self._forgotten_ns[key] = sim.world.now
 
     def _waiting_for(self, host: Host, key: bytes, data: bytes) -> list[Host]:

@@ -78,10 +78,10 @@ class StatementWatch:
             return
         now = self._sim.clocks.latest_time()
         deleted_ns = self._deleted_ns.get((request.host, key))
-        # A node need not store what has expired, or a tombstone that it has collected. It may also pass a hint on.
+        # A node need not store a record that it has collected. It may also pass a hint on.
         is_collected = deleted_ns is not None and not live_dots(key, sent, now)
         is_passed_on = deleted_ns is not None and deleted_ns >= request.arrived_ns
-        if not (sent.last <= now or is_collected or is_passed_on):
+        if not (is_collected or is_passed_on):
             _fail(request, key, "that it has synced a record" if synced else "that it has stored a record")
 
     def _check_stored(self, request: Served, _seats: int, flags: int, _owners: object, _record: object) -> None:

@@ -94,24 +94,21 @@ class Write:
 
 @dataclass(slots=True)
 class Deletion:
-    """A delete without a context that has succeeded, whether or not it wrote a tombstone.
+    """A delete without a context that has succeeded.
 
     Attributes:
-        began_ns, ended_ns: when it was called, and when it returned.
+        ended_ns: when it returned.
         earlier: the set of writes that were over when it began.
         spared: the excuses that some of them had by then for surviving it.
         strict: whether later strict reads must reflect it. Otherwise only the converged replicas must.
-        borrowed: the writes for which it relied on the tombstone of another delete, which may not be synced.
-        tombstone: its write, if it has written one.
+        tombstone: its write.
     """
 
-    began_ns: int
     ended_ns: int
     earlier: int
     spared: dict[Any, int]
     strict: bool
-    borrowed: int = 0
-    tombstone: Write | None = None
+    tombstone: Write
 
 
 def over_before(writes: Iterable[Write], time_ns: int) -> int:

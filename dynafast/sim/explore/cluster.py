@@ -124,7 +124,7 @@ class Machine:
         self.fire_timers()
 
     def sweep(self) -> None:
-        """Delete the records that have expired. Those that need an agreement stay."""
+        """Replace the values that have expired by markers."""
         while self.core.replica.gc.sweep(self.core.time - from_ms(MARGIN_MS), lambda *_offered: 0):
             pass
 

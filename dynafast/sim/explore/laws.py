@@ -49,4 +49,4 @@ def _without_retries(record: Record, names: set[int]) -> Record:
     """Return a record without the retries of these writes. The actor of a retry is the name of its write."""
     versions = zip(record.versions, record.replaced, record.expiries, record.marks, strict=True)
     kept = [(*version, replaced, end, marks) for version, replaced, end, marks in versions if version[0] not in names]
-    return record if len(kept) == len(record.versions) else Record(record.context, kept, record.last)
+    return record if len(kept) == len(record.versions) else Record(record.context, kept)

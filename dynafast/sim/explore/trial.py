@@ -278,9 +278,6 @@ class Trial:
                 self._take(f"repair:{node}0")
             for node in differing(self.setup.replicas):
                 self._take(f"repair:0{node}")
-            if any(machine.core.replica.gc.expired for machine in machines):
-                for machine in machines:  # a node that has swept a record does not take it back
-                    machine.sweep()
             if differing(self.setup.replicas):
                 raise ViolationError("diverged", "the replicas differ after they have merged each other's records")
 

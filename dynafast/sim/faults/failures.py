@@ -20,6 +20,8 @@ from dynafast.sim.workloads.ranges import label
 
 RESERVES = (0, 2000, 1 << 20)  # bytes that a full disk still takes
 PART_SIZES = (40, 100, 200)  # bytes
+LONG_SPLIT_NS = 30 * SECOND
+FIRST_SIDE_NS = 8 * SECOND
 
 
 def a_while(rng: Random) -> int:
@@ -140,9 +142,34 @@ def partition(sim: SimulatedCluster, rng: Random) -> str:
     """Separate two groups of machines: neither hears the other."""
     names = [host.name for host in sim.hosts]
     group = set(rng.sample(names, rng.randint(1, max(1, len(names) // 2))))
-    pairs = [(a, b) for a in names for b in names if (a in group) != (b in group)]
-    block(sim, rng, pairs)
+    block(sim, rng, _links(names, group))
     return f"{' '.join(sorted(group))} from the others"
+
+
+@fault("network", Frequency.ONLY_NAMED)
+def long_split(sim: SimulatedCluster, rng: Random) -> str:
+    """Separate two halves until short TTLs have long expired. The clients are first on one side, then on the other."""
+    assume(len(sim.hosts) > 1)
+    names = [host.name for host in sim.hosts]
+    first = set(rng.sample(names, (len(names) + rng.randrange(2)) // 2))
+    second = set(names) - first
+    block(sim, rng, _links(names, first), LONG_SPLIT_NS)
+    before = _links(["clients", *sorted(second)], second)
+    for pair in before:
+        sim.network.block(*pair)
+
+    def change_sides() -> None:
+        for pair in before:
+            sim.network.unblock(*pair)
+        block(sim, rng, _links(["clients", *sorted(first)], first), LONG_SPLIT_NS - FIRST_SIDE_NS)
+
+    sim.heal_later(FIRST_SIDE_NS, change_sides)
+    return f"{' '.join(sorted(first))} from the others"
+
+
+def _links(places: list[str], group: set[str]) -> list[tuple[str, str]]:
+    """Return both directions between each of the *places* in *group* and each of the others."""
+    return [(a, b) for a in places for b in places if (a in group) != (b in group)]
 
 
 @fault("network")

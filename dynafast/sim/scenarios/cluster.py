@@ -8,7 +8,6 @@ from dataclasses import replace
 from itertools import count, product
 from typing import Any, ClassVar, Self, TypeVar
 
-from dynafast.client.calls.misses import Miss, miss_in
 from dynafast.core.background.agenda import NEVER_NS
 from dynafast.protocol import Op
 from dynafast.sim.checks import excuses, invariants, judge
@@ -213,25 +212,15 @@ class ScenarioCluster:
         return NOTHING if context is None else judge.check_context(history, [((dot[0], dot[1]), write)], context)
 
     def delete(self, host: Host, key: bytes) -> None:
-        """Delete a key without a context, as clients do: write unless a read proves that it has no value."""
-        history, options = self.history(key), self.sim.options
-        reading = history.begin_read()
-        _, _, versions, context, receipt, _ = self._served(host, Op.GET, key, None)
-        strict = host.region == history.region and excuses.is_strict(self.sim, Op.GET, receipt)
-        shown = judge.check_read(history, reading, versions, context, strict=strict, client="story")
-        if versions or miss_in(receipt[5]) is not Miss.PROVEN:
-            self.put(host, key, None, shown, overwrite=True)
-        else:
-            judge.acknowledge_empty_delete(
-                history, reading, unasked=options.replicas - options.r, strict=strict, client="story"
-            )
+        """Delete a key without a context, as clients do: read it, and overwrite it with a tombstone."""
+        self.put(host, key, None, self.get(host, key), overwrite=True)
 
     def touch(self, host: Host, key: bytes, ttl_ms: int, basis: Shown | None = None, **options: object) -> None:
-        """Give another TTL to the one value that *basis*, or a new read, shows. Raises ViolationError if that fails."""
+        """Give another TTL to the values that *basis*, or a new read, shows. Raises ViolationError if that fails."""
         history, basis, id = self.history(key), basis or self.get(host, key), next(self._ids)
         history.begin_touch(id, basis, "story", ttl_ms * MS)
         options |= {"only": True, "touch": True, "ttl": ttl_ms}
-        answer = self._served(host, Op.PUT, key, *basis.values, basis.context, id, options)
+        answer = self._served(host, Op.PUT, key, basis.values[-1], basis.context, id, options)
         strict = host.region == history.region and excuses.is_strict(self.sim, Op.PUT, answer[5])
         history.acknowledge_touch(basis, strict=strict)
 

@@ -1,7 +1,9 @@
-"""Scenarios of deletes whose read finds nothing, although the key has a value somewhere."""
+"""Scenarios of reads and deletes that find nothing, although the key has a value somewhere."""
 
 from functools import partial
+from itertools import count, islice
 
+from dynafast._ext.data.record import Record
 from dynafast._ext.keys import item_key
 from dynafast.client.calls import Call
 from dynafast.client.calls.items import Items
@@ -22,12 +24,35 @@ def logout_before_the_hints(cluster: ScenarioCluster) -> None:
     """All members are up again, but a login still waits as a hint, for over a minute. A logout must outlast it."""
     replicas = cluster.holders(KEY)
     _write_during_outage(cluster, KEY, replicas)
+    cluster.expect(_is_in_doubt(cluster, replicas[0], KEY), "the miss is in doubt")
     cluster.delete(replicas[0], KEY)
     cluster.wait(70)
     _expect_deleted(cluster, KEY)
     cluster.wait(2)
-    cluster.delete(replicas[0], b"absent")
-    cluster.expect(not cluster.history(b"absent").writes, "the healthy cluster writes nothing for an absent key")
+    cluster.expect(not _is_in_doubt(cluster, replicas[0], b"absent"), "the healthy cluster is certain")
+
+
+def deletes_before_a_split_is_noticed(cluster: ScenarioCluster) -> None:
+    """A replica takes values just as it is cut off. Deletes of each kind find nothing, and no node is in doubt yet."""
+    one, _, three = cluster.holders(KEY)
+    names = (b"key-%d" % number for number in count())
+    single, bulk, redis = keys = list(islice((key for key in names if cluster.holders(key) == cluster.holders(KEY)), 3))
+    shop = Program(cluster.sim, "shop")
+    shop.call(lambda call: call.get_many(keys))
+    cluster.wait(2)
+    cluster.part([three])
+    for key in keys:
+        value = Record([(7, 1, time := three.node.coordinator.time)], [(7, 1, time, bytes(16), b"ada")])
+        three.node.cluster.replica.merge(cluster.stored(key), value)
+    cluster.wait(0.01)
+    cluster.expect(not _is_in_doubt(cluster, one, single), "the node is certain")
+    cluster.expect(shop.call(lambda call: call.delete(single)) is None, "the delete finds nothing")
+    shop.call(lambda call: call.delete_many([bulk], {}))
+    _redis(cluster, one, [b"DEL", redis], b":0")
+    cluster.wait(100)
+    cluster.heal()
+    back = [key for key, found in shop.call(lambda call: call.get_many(keys, r=3)) if found]
+    cluster.expect(not back, f"the outcome is no value, but {back} have one")
 
 
 def logout_at_replicas_that_were_frozen(cluster: ScenarioCluster) -> None:
@@ -42,6 +67,7 @@ def logout_at_replicas_that_were_frozen(cluster: ScenarioCluster) -> None:
     cluster.wait(4)
     for host in replicas:
         host.running.resume()
+    cluster.expect(_is_in_doubt(cluster, replicas[0], KEY), "the miss is in doubt")
     cluster.delete(replicas[0], KEY)
     _expect_deleted(cluster, KEY)
 
@@ -60,8 +86,7 @@ def logout_after_one_that_failed(cluster: ScenarioCluster) -> None:
     cluster.unite()
     cluster.restart(one)
     cluster.wait(1.5)
-    flags = cluster.ask(one, Op.GET, KEY, None)[4][5]
-    cluster.expect(flags & MAY_BE_SPLIT, "the miss is in doubt")
+    cluster.expect(_is_in_doubt(cluster, one, KEY), "the miss is in doubt")
     _expect_deleted(cluster, KEY)
 
 
@@ -121,6 +146,11 @@ def item_that_only_one_replica_has(cluster: ScenarioCluster) -> None:
     cluster.expect(seen.values, "the item is found")
     cluster.put(two, ITEM, None, seen)
     _expect_deleted(cluster, ITEM)
+
+
+def _is_in_doubt(cluster: ScenarioCluster, host: Host, key: bytes) -> bool:
+    """Whether a get that finds nothing says that an outage may be hiding a value. Sessions rely on that."""
+    return bool(cluster.ask(host, Op.GET, key, None)[4][5] & MAY_BE_SPLIT)
 
 
 def _is_refused(program: Program, begin: Begin) -> bool:

@@ -264,14 +264,14 @@ def session_renewed_unread(cluster: DigestCluster) -> None:
     cluster.until(lambda: not any(host.disk.present(cluster.stored(KEY)) for host in cluster.hosts), "it is swept")
 
 
-def ttl_shortened_unread(cluster: DigestCluster) -> None:
-    """Replicas that cannot read replace values, with and without a TTL, by ones that expire sooner or by tombstones."""
+def ttl_shortened(cluster: DigestCluster) -> None:
+    """Values with and without a TTL are replaced by ones that expire sooner, or by tombstones. The index follows."""
     for number, (first, value) in enumerate(product(({}, {"ttl": 3_600_000}), (b"brief", None))):
         key = b"key-%d" % number
         coordinator, *others = cluster.holders(key)
         shown = cluster.put(coordinator, key, b"first", NOTHING, w=3, **first)
         for host in others:
-            host.disk.unreadable = True
+            host.disk.unreadable = not first
         cluster.put(coordinator, key, value, shown, w=3, pw=3, **({"ttl": 10_000} if value else {}))
         for host in others:
             host.disk.unreadable = False

@@ -87,22 +87,8 @@ def future_rank_outlasts_its_value(cluster: ScenarioCluster) -> None:
 
 
 @shaped(nodes=3)
-def future_rank_touched_beyond_a_partition(cluster: ScenarioCluster) -> None:
-    """One side of a partition keeps only the rank of a value, while the other extends its TTL. The value survives."""
-    one, _, three = cluster.holders(KEY)
-    _overwrite_ahead(cluster, YEAR_MS, ttl=TTL_MS)
-    cluster.cut_off([three])
-    cluster.touch(one, KEY, 3_600_000)
-    cluster.until(lambda: not _has_old_value(cluster, three), "the value expires on one side")
-    cluster.put(three, KEY, b"sibling", w=1)
-    cluster.unite()
-    cluster.until(lambda: _has_old_value(cluster, three), "the touch brings the value back")
-    expect_outcome(cluster, OLD, b"sibling")
-
-
-@shaped(nodes=3)
 def stamp_below_a_forgotten_rank(cluster: ScenarioCluster) -> None:
-    """A client's time lags behind an overwrite that only a dead replica remembers. Its write takes a new stamp."""
+    """A client's time lags behind an overwrite that has expired. Its write takes a new stamp."""
     one, _, three = cluster.holders(KEY)
     lagging = one.node.coordinator.time - from_ms(1000)
     cluster.put(one, KEY, b"old", overwrite=True, ttl=1000, w=3)
@@ -124,7 +110,8 @@ def _expect_values(cluster: ScenarioCluster, *values: bytes) -> None:
 def _idle_client_behind_a_forgotten_rank(cluster: ScenarioCluster) -> Program:
     """Return a client that has missed a step of all clocks, and an overwrite that only a dead replica remembers.
 
-    The key's home was cut off meanwhile, so it has never seen that overwrite.
+    The key's home was cut off meanwhile, so it has never seen that overwrite. The second replica deletes it once it has
+    expired, as a node of release 0.5.0 does.
     """
     home, second, third = cluster.holders(KEY)
     idle = Program(cluster.sim, "idle")
@@ -138,6 +125,7 @@ def _idle_client_behind_a_forgotten_rank(cluster: ScenarioCluster) -> Program:
     cluster.expect(told(response) == "ok", "the overwrite succeeds")
     third.kill()
     cluster.wait(20)
+    second.node.cluster.replica.forget(cluster.stored(KEY))
     cluster.unite()
     cluster.wait(5)
     cluster.expect(

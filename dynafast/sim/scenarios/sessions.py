@@ -1,6 +1,11 @@
 """Scenarios of last write wins: overwrites, deletes and touches on both sides of a partition, and late copies."""
 
+from functools import partial
+
+from dynafast.client.calls import Call
+from dynafast.protocol import Op
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, expect_outcome
+from dynafast.sim.workloads.programs import Program
 
 HOUR_MS = 3_600_000
 
@@ -46,6 +51,31 @@ def touch_after_a_logout(cluster: ScenarioCluster) -> None:
     expect_outcome(cluster)
 
 
+def touch_of_siblings(cluster: ScenarioCluster) -> None:
+    """A key has two values, which a touch extends. Both outlast their first TTL."""
+    host = cluster.holders(KEY)[0]
+    for value in (b"ada", b"alan"):
+        cluster.put(host, KEY, value, ttl=5000, w=3)
+    cluster.touch(host, KEY, HOUR_MS)
+    cluster.wait(30)
+    expect_outcome(cluster, b"ada", b"alan")
+
+
+def touch_of_siblings_after_a_logout(cluster: ScenarioCluster) -> None:
+    """One side deletes a key with two values. A program on the other side then touches it, which undoes nothing."""
+    shop = Program(cluster.sim, "shop")
+    for value in (b"ada", b"alan"):
+        shop.call(partial(Call.put, key=KEY, value=value, ttl=3600, w=3))
+    here, there, _ = cluster.split(KEY)
+    deleted = cluster.ask(here, Op.PUT, KEY, None, None, bytes(16), {"overwrite": True})
+    cluster.expect(deleted[0] == Op.WRITTEN, "the delete succeeds")
+    cluster.kill(here, cluster.others(KEY)[0])
+    cluster.wait(1)
+    cluster.expect(shop.call(partial(Call.touch, key=KEY, ttl=7200)), "the touch finds the values")
+    cluster.heal()
+    cluster.expect(not cluster.ask(there, Op.GET, KEY, {"r": 3})[2], "the outcome is no value")
+
+
 def touch_that_a_replica_missed(cluster: ScenarioCluster) -> None:
     """A replica misses a touch. When it coordinates a get, it must notice that the other replicas differ."""
     one, _, three = cluster.holders(KEY)
@@ -81,7 +111,7 @@ def touch_beside_a_revived_sibling(cluster: ScenarioCluster) -> None:
 
 
 def logout_that_finds_nothing(cluster: ScenarioCluster) -> None:
-    """One side takes a login. The other finds nothing to delete afterwards, and is told to write a tombstone anyway."""
+    """One side takes a login. The other finds nothing to delete afterwards, and writes a tombstone anyway."""
     here, there, _ = cluster.split(KEY)
     cluster.put(here, KEY, b"ada", overwrite=True, ttl=HOUR_MS)
     cluster.wait(1)

@@ -51,21 +51,18 @@ class _ToldCall(Call):
     def __init__(self, client: "Client", history: KeyHistory, shown: Shown = NOTHING) -> None:
         super().__init__(client.core, client, _union)
         self.client, self.history, self.shown = client, history, shown
-        self._has_written = self._read_strictly = False
+        self._has_written = self._is_touch = False
 
     def delete_checked(self, **options: Any) -> Generator[Step, Any, None]:
-        """Delete the key without a context. The history counts that as a delete even if it writes nothing."""
-        reading, sim = self.history.begin_read(), self.client._sim
+        """Delete the key without a context, and check that this is written, whatever its read has found."""
         yield from self.delete(self.history.key, **options)
         if not self._has_written:
-            if sim.facts.regions:
-                raise ViolationError("delete-holds", "a delete has written nothing for the other regions", self.history)
-            r = options.get("r", sim.options.r)
-            strict = self._read_strictly and r + sim.options.r > sim.options.replicas
-            unasked = sim.options.replicas - r
-            judge.acknowledge_empty_delete(
-                self.history, reading, unasked=unasked, strict=strict, client=self.client.name
-            )
+            raise ViolationError("delete-holds", "a delete has written nothing", self.history)
+
+    def touch_checked(self, ttl: float, **options: Any) -> Generator[Step, Any, None]:
+        """Touch the key, and check that this writes no version, which could undo a delete."""
+        self._is_touch = True
+        yield from self.touch(self.history.key, ttl, **options)
 
     def _reading(  # type: ignore[override]  # calls of one key take a generator for an `Exchange`
         self, kind: type[GetResult], key: bytes | str, options: dict[str, object]
@@ -73,7 +70,7 @@ class _ToldCall(Call):
         reading = self.history.begin_read()
         result = yield from super()._reading(kind, key, options)
         client, rows = self.client, [list(version) for version in result.versions]
-        strict = self._read_strictly = self._is_strict(Op.GET, options, result.receipt, reading.started_ns)
+        strict = self._is_strict(Op.GET, options, result.receipt, reading.started_ns)
         self.shown = judge.check_read(self.history, reading, rows, result.context, strict=strict, client=client.name)
         client.stale[self.history.key] = self.shown
         return result
@@ -95,6 +92,8 @@ class _ToldCall(Call):
             strict = self._is_strict(Op.PUT, options, result.receipt, began_ns)
             self.history.acknowledge_touch(self.shown, strict=strict)
             return result
+        if self._is_touch:
+            raise ViolationError("touch-holds", "a touch is about to write a version", self.history)
         begin = partial(
             self.history.begin_write, value=value, basis=self.shown, ttl_ns=ttl_ns, region=self.client.region
         )
@@ -228,7 +227,7 @@ class Client(Program):
             yield from self._put(history, self._new_value(history, NOTHING), NOTHING, overwrite=True)
         elif choice < 0.6:  # each touch sets an expiry of its own
             ttl = self._session_ttl() * (1 + self._rng.random())
-            yield from self._try("touch", call.touch(history.key, ttl, **options))
+            yield from self._try("touch", call.touch_checked(ttl, **options))
         elif choice < 0.8:
             yield from self._try("delete", call.delete_checked(**options))
         else:
@@ -237,7 +236,7 @@ class Client(Program):
     def _new_value(self, history: KeyHistory, shown: Shown) -> bytes:
         if history.kind is Kind.SET:
             return _added(_union(list(shown.values)) if shown.values else None, history)
-        if history.kind is Kind.SESSION:  # a touch merges siblings as sets
+        if history.kind is Kind.SESSION:
             return _added(None, history)
         return self._padded(b"%s-%d" % (self.name.encode(), len(history.writes)))
 
