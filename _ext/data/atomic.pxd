@@ -53,6 +53,7 @@ cdef uint64_t promised(Record record) noexcept
 cdef uint64_t accepted(Record record) noexcept
 cdef uint64_t promise_of(uint64_t ballot) noexcept
 cpdef bint is_decided(Record record) noexcept
+cpdef bint is_fenced_tombstone(bytes object_key, Record record) noexcept
 cdef Record with_promise(Record record, uint64_t ballot)
 cdef Record with_register(Register register, uint64_t ballot, uint64_t now)
 cpdef Register register_of(Record record)

@@ -52,6 +52,7 @@ __all__ = [
     "holds_value",
     "is_atomic_key",
     "is_decided",
+    "is_fenced_tombstone",
     "register_of",
 ]
 
@@ -243,7 +244,7 @@ cdef class Register:
         changed, replies = change.function(held, time_to_ms(now), change.argument)
         if change.name == 0:
             return _outcome(held, replies, None)
-        if changed is None and not _lists_any_outcome(change):
+        if changed is None and not _lists_any_outcome(held, change):
             return _outcome(held, replies, None)
         # Tries on different states can get the same version. The listed result tells which one was agreed on.
         mark = <int64_t>hash_bytes(held.listed, now)
@@ -317,17 +318,22 @@ cdef Register _noted(Register after, Change change, int64_t result):
     return after.noted(change, after.version, result)
 
 
-cdef inline bint _lists_any_outcome(Change change) noexcept:
-    """Whether the state lists a change even if it does nothing. Another copy may still come, and must do nothing either."""
-    return change.unanswered != 0
+cdef inline bint _lists_any_outcome(Register held, Change change) noexcept:
+    """Whether the state *held* lists a change even if it does nothing.
+
+    It does if another copy may still come, which must do nothing either. It also does if the change carries a higher
+    fencing token, which the state must keep.
+    """
+    return change.unanswered != 0 or change.fence > held.fence
 
 
 cdef ChangeOutcome _unchanged(Register held, Change change, uint64_t now, object result, str code):
     """Return the outcome of a change that does nothing. *code*: why it was refused."""
     cdef Register after
-    if not _lists_any_outcome(change):
+    if not _lists_any_outcome(held, change):
         return _outcome(held, result, code)
-    reached("no-listed-for-caller" if change.unanswered & CALLER else "no-listed-for-own-copy")
+    if change.fence <= held.fence:
+        reached("no-listed-for-caller" if change.unanswered & CALLER else "no-listed-for-own-copy")
     after = held.with_value(held.value, held.end, now)
     after.collection = held.collection
     after.version = held.version
@@ -415,7 +421,7 @@ cdef Record with_register(Register register, uint64_t ballot, uint64_t now):
     version.actor = ACCEPTED
     version.counter = ballot
     version.time = max(ballot, _covering_time(register))
-    # Without a value, the record is due for collection at once.
+    # Without a value, the record is due for collection at once, unless it is a fenced tombstone.
     version.expiry = (min(register.version, now) or 1) if register.value is None else register.end
     version.value = <const uint8_t *>PyBytes_AS_STRING(data)
     version.size = PyBytes_GET_SIZE(data)
@@ -453,6 +459,15 @@ cpdef Register register_of(Record record):
             <const char *>at + HEAD_SIZE + listed, version.size - HEAD_SIZE - listed
         )
     return register
+
+
+cpdef bint is_fenced_tombstone(bytes object_key, Record record) noexcept:
+    """Whether a record has no value, but the fencing token of an atomic key. GC never takes such a record."""
+    cdef const uint8_t *state
+    if record.dot_count == 0 or not is_atomic(object_key) or record.dots[0].size < HEAD_SIZE:
+        return False
+    state = record.dots[0].value
+    return not state[1] & HAS_VALUE and load_be(state + 19, 8) != 0
 
 
 def holds_value(Record record not None):

@@ -12,7 +12,7 @@ from libc.stdint cimport UINT64_MAX
 
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Cursor
-from dynafast._ext.data.atomic cimport accepted
+from dynafast._ext.data.atomic cimport accepted, is_fenced_tombstone
 from dynafast._ext.data.reaping cimport HINT, NOTHING, OTHER, SAME, has_atomic_value, has_expired_values, look_up
 from dynafast._ext.data.record cimport RETRY_MS, Local, gc_due, load_stored, stored_bytes, without_expired_values
 from dynafast._ext.data.records cimport COST_SIZE, NONE
@@ -92,7 +92,10 @@ cdef class GarbageCollector:
         the agreement on an expiry, since the sweep keeps looking at an expired value until it is gone.
         """
         cdef uint64_t due = gc_due(record)
-        if due == UINT64_MAX or self.over < gc_due(held) <= due:
+        if due == UINT64_MAX:
+            return 0
+        # The sweep drops the item of a fenced tombstone. It may have done so before a restart set `over` back.
+        if self.over < gc_due(held) <= due and not is_fenced_tombstone(object_key, held):
             return 0
         if gc_due(held) <= self.over and _is_expiry_step(object_key, held, record):
             return 0

@@ -15,7 +15,7 @@ cimport cython
 
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw, store_be
-from dynafast._ext.data.atomic cimport is_atomic, is_decided, register_of
+from dynafast._ext.data.atomic cimport is_atomic, is_decided, is_fenced_tombstone, register_of
 from dynafast._ext.data.reaping cimport has_atomic_value, has_expired_values, newest_time
 from dynafast._ext.data.record cimport RETRY_MS, Record, expired_at, gc_due
 from dynafast._ext.data.records cimport POSITION_SIZE, Records
@@ -181,7 +181,7 @@ cdef bint _is_plain(Record record) except -1:
     """Whether nothing in the record of an expired atomic value calls for a tombstone.
 
     A promise above the state does, since an agreement is half done. So does a fencing token, which must outlast its
-    value by a minute.
+    value.
     """
     try:
         return is_decided(record) and register_of(record).fence == 0
@@ -244,6 +244,8 @@ cdef class Triage:
                 return again
             if self.leads_expiry(partition) or (filed >= due + grace and self.takes_over(partition, record)):
                 self.expired.add(partition, key, record, 0, self.table.now_ns)
+        elif is_fenced_tombstone(key, record):
+            return UINT64_MAX
         else:
             due = max(due, min(expired_at(record), now), self.ripe_at(key, record))
             if due > now + ms_to_time(2 * RETRY_MS):

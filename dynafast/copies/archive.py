@@ -2,7 +2,8 @@
 
 Layout: `MAGIC`, then `blocks` with a CBOR item each. The first item is a map with the `Header`. All others are
 ``[rows, cursor]``; a row is ``[key, [[actor, counter, time, write id, value, end], ...], context]``. An atomic key has
-no context, and has its fencing token in that place, if any. The block whose cursor is null is the last one.
+no context, and has its fencing token in that place, if any. Only with a token can a row lack versions.
+The block whose cursor is null is the last one.
 
 A cursor says where a scan continues. So an interrupted export is resumed behind its last whole block. A reader
 that meets a corrupt block looks for the next `MARK`, and so loses only what is corrupt.
@@ -18,7 +19,7 @@ from dynafast.client.results import Version
 from dynafast.copies.blocks import MARK, read_block, write_block
 from dynafast.copies.states import State, exported_state
 from dynafast.errors import ExportFileError
-from dynafast.protocol import is_uint
+from dynafast.protocol import ATOMIC_PREFIX, is_uint
 
 MAGIC = b"dynafast export 1\n"
 SEARCH_SIZE = 1 << 20
@@ -149,7 +150,9 @@ def _page(item: object) -> tuple[list[Row], bytes | None] | None:
 def _row(fields: Any) -> Row:
     key, listed, extra = fields
     versions = tuple([Version(*version) for version in listed])
-    is_valid = type(key) is bytes and key and versions and (extra is None or type(extra) is bytes or is_uint(extra))
+    is_valid = type(key) is bytes and key and (extra is None or type(extra) is bytes or is_uint(extra))
+    if not (versions or (is_valid and is_uint(extra) and key.startswith(ATOMIC_PREFIX))):
+        raise ValueError("the row has neither a value nor a fencing token")
     if not is_valid or not all(
         type(one.value) is type(one.write_id) is bytes and is_uint(one.time) and is_uint(one.end) for one in versions
     ):

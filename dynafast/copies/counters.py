@@ -30,7 +30,7 @@ class ImportedCounters:
         view: View | None = None
         for state in states:
             id = window_id(state.stored_key) if state.versions else None
-            if view is not None and id != view.window.id:
+            if view is not None and state.versions and id != view.window.id:
                 self._counts[view.window.id], view = view.value(), None
             if id is not None:
                 view = view or View(CounterWindow.of(id))

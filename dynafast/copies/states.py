@@ -30,6 +30,8 @@ ATOMIC_ITEMS = ATOMIC_PREFIX + items_prefix(b"")
 
 def exported_state(key: bytes, versions: Sequence[Version]) -> State:
     """Return the state of a key that `Client.pages` has yielded."""
+    if not versions:
+        return State(key, ())
     if key.startswith(COLLECTION_PREFIX):
         return State(ATOMIC_PREFIX + key.removeprefix(COLLECTION_PREFIX), versions, versions[-1].time, collection=True)
     return State(key, versions, versions[-1].time if key.startswith(ATOMIC_PREFIX) else 0)

@@ -446,6 +446,20 @@ def test_an_import_keeps_fencing_tokens_and_lowers_none(run, source, target, tmp
         assert_fenced(target.client, key, fence)
 
 
+@pytest.mark.parametrize("name", ["deleted.dyn", "deleted.jsonl"])
+def test_an_export_has_the_fencing_tokens_of_deleted_keys(run, source, target, tmp_path, name):
+    absent, present = f"{name}/absent", f"{name}/present"
+    source.client.atomic.put(absent, b"exported")
+    for key in absent, present:
+        source.client.atomic.delete(key, fence=20)
+    target.client.atomic.put(present, b"mine")
+    assert run("export", str(tmp_path / name), "--prefix", name, "--at", source.at).status == 0
+    assert run("import", str(tmp_path / name), "--as-new", "--at", target.at).status == 0
+    assert [target.client.atomic.get(key).value for key in (absent, present)] == [None, b"mine"]
+    for key in absent, present:
+        assert_fenced(target.client, key, 20)
+
+
 def test_a_program_restores_at_a_limited_rate_and_sees_the_progress(source, target, tmp_path):
     values, steps = {b"api%d" % number: b"%d" % number for number in range(30)}, []
     source.client.put_many(values)

@@ -143,6 +143,13 @@ def test_every_atomic_write_takes_a_fence(client, name, make):
         assert handle.get(name).version != version
 
 
+def test_a_pop_of_a_missing_item_stores_its_fence(client, name):
+    items = client.atomic.sorted_map(name)
+    assert items.pop("missing", None, fence=5) is None
+    with pytest.raises(RefusedError, match="higher fencing token"):
+        items.put("missing", "stale", fence=4)
+
+
 def test_ordinary_items_refuse_a_fence(client, name):
     items = client.sorted_map(name)
     items["a"] = "1"

@@ -86,6 +86,15 @@ def test_a_node_that_cannot_sweep_says_how_much_is_due():
     assert status(stage, host)["garbage"]["unswept"] == 200
 
 
+def test_a_fenced_tombstone_stays_and_is_no_backlog():
+    stage = started()
+    plant(stage.hosts, 10, fence=1)
+    plant(stage.hosts, 10, b"value", fence=1)
+    stage.wait(40)
+    for host in stage.hosts:
+        assert (len(host.disk.object_keys()), host.node.cluster.replica.gc.index.items()) == (20, {})
+
+
 def test_a_single_node_syncs_what_it_expires_although_no_client_writes():
     stage = started(1)
     plant(stage.hosts, 600, b"value", fence=1)

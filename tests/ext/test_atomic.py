@@ -1,5 +1,6 @@
 """What a change does to the state of an atomic key, and how records carry that state."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -73,6 +74,17 @@ def test_a_lower_fencing_number_is_refused() -> None:
     held = Register().after(change(SET, b"a", fence=7), NOW + 1, 0).register
     assert held.after(change(SET, b"b", id=2, fence=6), NOW + 2, 0).code == "fenced"
     assert held.after(change(SET, b"b", id=2, fence=7), NOW + 2, 0).code is None
+
+
+@pytest.mark.parametrize(
+    ("action", "argument", "version", "code"),
+    [(DELETE, None, None, None), (EXPIRE, None, None, None), (SET, b"a", 1, "conflict")],
+)
+def test_a_change_without_effect_stores_a_higher_fencing_token(action, argument, version, code) -> None:
+    first = Register().after(change(action, argument, version=version, fence=7), NOW + 1, 0)
+    held = first.register
+    assert (first.code, held.value, held.version, held.fence) == (code, None, 0, 7)
+    assert held.after(change(action, argument, id=2, version=version, fence=7), NOW + 2, 0).register is held
 
 
 def test_only_numbers_can_be_added_to() -> None:

@@ -68,15 +68,19 @@ def pop_atomic(
     fence: int | None = None,
     timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, list[_T]]:
-    """Delete the very version that was read, so that only one caller gets each value."""
+    """Delete the very version that was read, so that only one caller gets each value.
+
+    A missing item still gets the *fence*, or refuses it.
+    """
     found = yield from atomic_calls.read(call, key, timeout, for_update=True)
-    while found.value is not None:
-        value = yield from asked(value_of, found)
+    while found.value is not None or fence is not None:
+        values = [] if found.value is None else [(yield from asked(value_of, found))]
         try:
-            if (yield from atomic_calls.delete(call, key, if_version=found.version, fence=fence)):
-                return [value]
+            yield from atomic_calls.delete(call, key, if_version=found.version, fence=fence)
         except RefusedError as error:
             if error.code != "conflict":
                 raise
+        else:
+            return values
         found = yield from atomic_calls.read(call, key, for_update=True)
     return []

@@ -3,7 +3,7 @@
 A line of an export is a JSON object with ``key``, ``value``, the id of the ``cluster`` and, if the value expires,
 ``expires`` in Unix seconds. What is not UTF-8 is written in base64, as ``key_b64`` or ``value_b64``. A key with several
 values has a list ``values`` of objects with ``value`` and ``expires``, the oldest first. An atomic key may have a
-``fence``.
+``fence``. If it was deleted or has expired, its line has that and an empty list of ``values``.
 
 An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``.
 
@@ -227,7 +227,8 @@ def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:
     nested = [_Fields(value) for value in listed]
     values = nested if fields.has("values") else [fields]
     most = 1 if key.startswith(ATOMIC_PREFIX) else VERSIONS_MAX_COUNT
-    if not 0 < len(values) <= most:
+    fence = fields.get("fence", 0)
+    if not (values or fence) or len(values) > most:
         raise ValueError(
             f"this key has {len(values)} values. It needs at least 1, and can have at most {most}: correct the list"
         )
@@ -235,7 +236,6 @@ def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:
     if len(versions) > 1:
         # An import recognises the siblings that it has written by these ids, and two may have the same value.
         versions = [one._replace(write_id=b"%d %b" % (index, one.value)) for index, one in enumerate(versions)]
-    fence = fields.get("fence", 0)
     if not is_uint(fence) or (fence and not key.startswith(ATOMIC_PREFIX)):
         raise ValueError(
             "the field 'fence' is the fencing token of an atomic key, a whole number: correct or remove it"

@@ -38,7 +38,7 @@ class TextRow(NamedTuple):
 
     def state(self) -> State:
         """Return the key's state."""
-        state = exported_state(self.key, self.versions) if self.versions else State(self.key, ())
+        state = exported_state(self.key, self.versions)
         return state._replace(fence=self.fence) if self.fence else state
 
 

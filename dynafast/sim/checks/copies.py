@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.data.atomic import register_of
-from dynafast._ext.data.record import name_of
+from dynafast._ext.data.record import Record, name_of
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
@@ -22,16 +22,17 @@ from dynafast.sim.workloads.collections import members_of
 
 
 def state_of(site: SimulatedCluster, key: bytes, now: int) -> tuple[list[tuple[bytes, int]], tuple[int, ...]]:
-    """Return the values that outlast *now* with their expiries, and an atomic value's version, fence and kind."""
-    record = merged_record(site, key)
-    if record is None:
-        return [], ()
+    """Return the values that outlast *now* with their expiries, and an atomic key's version, fence and kind.
+
+    Without a value, only the fence counts.
+    """
+    record = merged_record(site, key) or Record()
     if not key.startswith(ATOMIC_PREFIX):
         rows: list[Any] = sorted(record.shown_at(now), key=lambda row: (row[2], row[0], row[1]))
         return [(row[4], row[5] if len(row) > 5 else 0) for row in rows], ()
     register = register_of(record)
     if register.value is None or register.is_over(now):
-        return [], ()
+        return [], (0, register.fence, False)
     return [(register.value, register.end)], (register.version, register.fence, register.collection)
 
 

@@ -5,6 +5,7 @@ from bisect import bisect_left
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.clock import from_ms
+from dynafast._ext.data.atomic import is_fenced_tombstone
 from dynafast._ext.data.merkle import MerkleTree
 from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.data.replica import Replica
@@ -47,6 +48,8 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
         if partition not in corrupt and not _has_true_pieces(replica, partition, held):
             raise ViolationError("trees-true", f"a piece in partition {partition} at {name} differs from its records")
         for key, record in held.items():
+            if is_fenced_tombstone(key, record):
+                continue
             if record.expiry() != NEVER and (key not in indexed or indexed[key] > _due(record, replica)):
                 raise ViolationError("index-complete", f"the expiry index of {name} misses {key[8:]!r}")
 

@@ -288,10 +288,19 @@ def value_that_gc_does_not_take(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
 def expired_value_with_a_fencing_token(cluster: ScenarioCluster) -> None:
-    """A value that is over a minute old expires. The key must remember its fencing token for another minute."""
+    """A value that is over a minute old expires. The key must remember its fencing token permanently."""
     host = cluster.holders(KEY)[0]
     cluster.change(host, NAME, "set", b"fenced", ttl=70_000, fence=5)
-    cluster.wait(70 + 55)
+    cluster.wait(70 + 120)
+    cluster.expect(told(cluster.change(host, NAME, "set", b"stale", fence=4)) == "fenced", "the stale holder is fenced")
+
+
+@shaped(nodes=3)
+def fencing_token_without_a_value(cluster: ScenarioCluster) -> None:
+    """A delete finds nothing. The key must keep its fencing token all the same."""
+    host = cluster.holders(KEY)[0]
+    cluster.change(host, NAME, "delete", None, fence=5)
+    cluster.wait(20)
     cluster.expect(told(cluster.change(host, NAME, "set", b"stale", fence=4)) == "fenced", "the stale holder is fenced")
 
 

@@ -142,7 +142,7 @@ class Follower:
         for key in sorted({key for key in stored if key.startswith(listed_prefixes(self.prefix))} | self.copy.keys()):
             (want, marks), change = state_of(sim, key, 0), self.copy.get(key)
             have = [] if change is None else [(version.value, version.end) for version in change.versions]
-            if marks and change and (change.version, change.collection) != (marks[0], marks[2]):
+            if want and marks and change and (change.version, change.collection) != (marks[0], marks[2]):
                 have.append((b"another version", want[0][1]))
             expiries = [one[1] for one in want + have if want.count(one) != have.count(one)]
             if not expiries:
