@@ -293,7 +293,7 @@ def delete(
     items: the command says how many it has found, and asks. If it is interrupted, it can be run again.
 
     With --prefix, or if nothing is found, stderr names the other kinds of key that are there. --all deletes every kind,
-    and asks too. A client that still adds to a deleted counter brings back its own increments.
+    and asks too.
     """
     if every_kind:
         one_kind = {"atomic": atomic, "item": item, "items": items, "context": context, "if-version": if_version}

@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from dynafast import BadRequestError, RefusedError, TooLargeError, WriteUncertainError
-from dynafast.client.counters import memory
+from dynafast.client.counters import layout, memory
 from dynafast.testing import Cluster
 from tests.client.loops import both_backends, run
 from tests.cluster.counters import add_in_new_lane, fold_completely, names
@@ -61,6 +61,22 @@ def test_add_and_get_returns_the_count_with_its_increment(cluster, client, key, 
         assert other.counter(key, window=window).add_and_get(10, r=1, w=1) == 7
         other.counter(key, window=window).reset(to=100)
     assert [counter.add_and_get(), counter.add_and_get(0), counter.value()] == [101] * 3
+
+
+def test_increments_after_a_delete_count_from_zero(cluster, client, key):
+    counter = client.counter(key, window=YEARS)
+    counter.add(1000)
+    with cluster.client() as other:
+        other.sorted_map(key).delete_range()
+    with ThreadPoolExecutor(8) as pool:
+        assert sorted(pool.map(lambda _: counter.add_and_get(), range(20))) == list(range(1, 21))
+
+
+def test_an_idle_lane_continues_while_it_is_stored(client, key, monkeypatch):
+    counter = client.counter(key, window=YEARS)
+    counter.add(5)
+    monkeypatch.setattr(layout.Tuning, "idle_s", 0.0)
+    assert (counter.add_and_get(), len(names(client, key))) == (6, 1)
 
 
 def test_a_failed_read_does_not_pass_for_a_refused_increment(client, key):

@@ -205,13 +205,13 @@ def test_a_restore_takes_a_counter_back_as_a_whole(pair, clients, command, tmp_p
     count_to_111(client)
     command(cluster, "backup", tmp_path)
     add_in_new_lane(client, "views", 1000)
+    client.counter("views").add(10_000, timeout=30)
     client.counter("views").reset(to=-3)
     client.counter("other").add()
-    assert "restart the programs that add to counters" in command(cluster, "restore", tmp_path, option)
-    with cluster.client() as restarted:
-        restarted.counter("views").add(2)
-        assert restarted.counter("views").value() == 113
-        assert restarted.counter("other").value() == (option == "--overwrite")
+    command(cluster, "restore", tmp_path, option)
+    client.counter("views").add(2)
+    assert client.counter("views").value() == 113
+    assert client.counter("other").value() == (option == "--overwrite")
     client.sorted_map("other").delete_range()
 
 

@@ -1,4 +1,4 @@
-"""Adds to a client's lane (rules 1 to 3 of docs/internals/counters.md)."""
+"""Adds to a client's lane (rules 1 to 3 and 13 of docs/internals/counters.md)."""
 
 from copy import copy
 from dataclasses import dataclass, field
@@ -10,11 +10,12 @@ from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
 from dynafast.client.counters.layout import CounterWindow, Lane, encode
 from dynafast.client.counters.memory import Memory, memory_of
-from dynafast.client.counters.requests import CounterSteps, Options, left_s, put
+from dynafast.client.counters.requests import CounterSteps, Options, left_s, put, subcall
 from dynafast.client.results import PutResult
-from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError, WriteUncertainError
+from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError, RefusedError, WriteUncertainError
 
 UNCONFIRMED = "outcome unknown: the increment counts at most once, so adding it again may count it twice"
+IDLE_READ_S = 0.25  # the longest wait for the read of an idle lane, after which the client opens a new one
 
 
 @dataclass(slots=True)
@@ -107,22 +108,22 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
     memory, before = memory_of(call._core), None
     batch.is_open = False
     if batch.lane is None:
-        before = _take_lane(call, memory, window, key)
+        before = yield from _take_lane(call, memory, window, key)
         batch.totals = list(accumulate(batch.amounts, initial=before.total))
-        batch.lane = before._replace(number=before.number + 1, total=batch.totals[-1])
+        batch.lane = before._replace(number=before.number + 1, total=batch.totals[-1], used_at=call.after(0))
     lane = batch.lane
-    value = encode((lane.number, lane.total))
-    is_first = before is not None
     try:
-        written = yield from put(
-            call, window, lane.name, value, lane.context, options, has_second_try=is_first, is_second_try=not is_first
-        )
+        written = yield from (_put_again if before is None else _put_first)(call, window, lane, options)
     except (WriteUncertainError, PeerProtocolError):
         raise
     except DynafastError as error:
         if before is None:  # the refusal of a retry says nothing about the first attempt
             batch.outcome = WriteUncertainError(f"{UNCONFIRMED}: {error}")
             raise batch.outcome from error
+        if _is_conflict(error):
+            # The lane was deleted or restored. It stays out of the memory, so the increments go to a new one.
+            batch.lane = None
+            return (yield from _send(call, window, key, batch, options))
         batch.lane, batch.outcome = None, error if call.has_time(0.0) else None
         memory.lanes.keep(key, after_refusal(before, lane))
         raise
@@ -134,14 +135,62 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
     batch.outcome = written
 
 
-def _take_lane(call: Call, memory: Memory, window: CounterWindow, key: bytes) -> Lane:
-    """Rule 1: return the client's lane, or a new one if that could end before the call does."""
+def _put_first(call: Call, window: CounterWindow, lane: Lane, options: Options) -> CounterSteps[PutResult]:
+    return put(call, window, lane.name, _value_of(lane), lane.context, continuing(lane, options), has_second_try=True)
+
+
+def _put_again(call: Call, window: CounterWindow, lane: Lane, options: Options) -> CounterSteps[PutResult]:
+    """Send a total once more. If it conflicts with its own first put, it replaces that."""
+    value = _value_of(lane)
+    options = continuing(lane, options)
+    try:
+        return (yield from put(call, window, lane.name, value, lane.context, options, is_second_try=True))
+    except RefusedError as error:
+        if not _is_conflict(error):
+            raise
+        context = yield from stored_context(call, window, lane, left_s(call))
+        if context is None:
+            raise
+    return (yield from put(call, window, lane.name, value, context, options, is_second_try=True))
+
+
+def continuing(lane: Lane, options: Options) -> Options:
+    """Rule 13: return the options with which a put fails if somebody else has deleted or replaced the lane."""
+    return options if lane.context is None else {**options, "only": True}
+
+
+def stored_context(call: Call, window: CounterWindow, lane: Lane, timeout_s: float) -> CounterSteps[bytes | None]:
+    """Read a lane from one replica. Return its context if it has this very put; None if not, or after an error."""
+    try:
+        found = yield from subcall(call, timeout_s).get(window.series.items.head + lane.name, r=1)
+    except DynafastError:
+        return None
+    return found.context if any(version.value == _value_of(lane) for version in found.versions) else None
+
+
+def _value_of(lane: Lane) -> bytes:
+    return encode((lane.number, lane.total))
+
+
+def _is_conflict(error: DynafastError) -> bool:
+    return isinstance(error, RefusedError) and error.code == "conflict"
+
+
+def _take_lane(call: Call, memory: Memory, window: CounterWindow, key: bytes) -> CounterSteps[Lane]:
+    """Rules 1 and 13: return the client's lane, or a new one if that could end before the call does or is gone."""
     tuning, lane = window.series.tuning, memory.lanes.pop(key, None)
     done_by = memory.time() + int(1000 * left_s(call)) + tuning.lease_min_ms // 5
-    if lane is not None and lane.end >= done_by:
+    if lane is not None and lane.end >= done_by and (yield from may_continue(call, window, lane)):
         return lane
     lease_ms = min(max(int(1000 * (call.after(0) - memory.born)), tuning.lease_min_ms), tuning.lease_max_ms)
     return new_lane(call, window, done_by + lease_ms if window.series.folds else window.expiry, memory.era)
+
+
+def may_continue(call: Call, window: CounterWindow, lane: Lane) -> CounterSteps[bool]:
+    """Rule 13: whether the next put would notice a delete of the lane. It would not once GC has taken the tombstone."""
+    if lane.context is None or call.after(0) < lane.used_at + window.series.tuning.idle_s:
+        return True
+    return (yield from stored_context(call, window, lane, min(IDLE_READ_S, left_s(call) / 4))) is not None
 
 
 def new_lane(call: Call, window: CounterWindow, end: int, era: str) -> Lane:

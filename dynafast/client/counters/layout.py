@@ -29,6 +29,7 @@ class Tuning(NamedTuple):
 
     Attributes:
         lease_min_ms, lease_max_ms: between these, a new lane lasts as long as its client has been counting.
+        idle_s: a lane that has rested for longer is read before its next put, since GC may have taken its tombstone.
         margin_ms: a seal that lies further in the future shows that the time has been set back.
         delay_ms: between a seal and the deletion of its lanes. Windows that are no longer than this are never folded.
         pause_s: between two folds of a counter by one client, unless the first has left work.
@@ -39,6 +40,7 @@ class Tuning(NamedTuple):
 
     lease_min_ms: int = 5_000
     lease_max_ms: int = 3_600_000
+    idle_s: float = 10.0
     margin_ms: int = 90_000
     delay_ms: int = 600_000
     pause_s: float = 10.0
@@ -50,6 +52,7 @@ class Tuning(NamedTuple):
 
 assert GRACE_MS > TIMEOUT_MAX_MS, "A window's items must outlast a read that began while the window counted."
 assert Tuning().margin_ms > MAX_OFFSET_MS, "A seal by a clock that is ahead must not look like a reset of the time."
+assert 1000 * Tuning().idle_s < TIMEOUT_MAX_MS, "The tombstone of a lane that is not idle must still be stored."
 assert Tuning().delay_ms > TIMEOUT_MAX_MS, "A lane must not be deleted while a delayed put can still bring it back."
 
 
@@ -94,7 +97,10 @@ class Zero(NamedTuple):
 
 
 class Lane(NamedTuple):
-    """The running total of one client. It takes increments until *end*, and *number* counts its puts."""
+    """The running total of one client. It takes increments until *end*, and *number* counts its puts.
+
+    *used_at* is when its client began the last put, on the core's clock.
+    """
 
     name: bytes
     end: int
@@ -102,6 +108,7 @@ class Lane(NamedTuple):
     number: int = 0
     total: int = 0
     context: bytes | None = None
+    used_at: float = 0.0
 
 
 class Series:

@@ -148,4 +148,11 @@ BUGS = {
     "count-has-later-increments": Bug(
         "limiter-in-a-burst", expecting("the counts differ"), instead(calls, "rewind", nothing)
     ),
+    # Rule 13: deleted lanes
+    "deleted-lane-continues": miscounts(
+        "increment-after-a-delete", instead(adding, "continuing", lambda _lane, options: options)
+    ),
+    "collected-lane-continues": miscounts(
+        "increment-after-a-collected-delete", instead(adding, "may_continue", skipped(True))
+    ),
 }

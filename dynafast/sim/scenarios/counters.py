@@ -130,6 +130,18 @@ class CounterCluster(ScenarioCluster):
 # ---- lanes
 
 
+def increment_after_a_delete(cluster: CounterCluster) -> None:
+    """A counter is deleted while a client has an open lane. Its next increment adds only its own amount."""
+    program = cluster.program()
+    program.finish(program.check_delete(cluster.program(), MS))
+
+
+def increment_after_a_collected_delete(cluster: CounterCluster) -> None:
+    """The same holds once GC has taken the lane's tombstone."""
+    program = cluster.program()
+    program.finish(program.check_delete(cluster.program(), 30 * SECOND))
+
+
 def counter_on_both_sides(cluster: CounterCluster) -> None:
     """Both sides of a partition add to a window, and each reads its own increments. Afterwards all of them count."""
     cluster.use(MANUAL._replace(delay_ms=HOUR_MS), HOUR_MS)

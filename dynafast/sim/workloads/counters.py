@@ -13,7 +13,7 @@ from dynafast.client.counters import calls, folding, layout
 from dynafast.client.counters.layout import BASE, CounterWindow, Series, StoredFold, Tuning
 from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.reading import survey
-from dynafast.client.counters.requests import CounterSteps, Options, View, prepare, put
+from dynafast.client.counters.requests import CounterSteps, Options, View, left_s, prepare, put
 from dynafast.errors import DynafastError, WriteUncertainError
 from dynafast.sim.checks.counters import CounterHistory
 from dynafast.sim.checks.history import ViolationError
@@ -25,6 +25,7 @@ from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep, Task
 QUICK = Tuning(
     lease_min_ms=100,
     lease_max_ms=1000,
+    idle_s=0.5,
     margin_ms=1000,
     delay_ms=1000,
     pause_s=0.3,
@@ -34,6 +35,7 @@ QUICK = Tuning(
     deleted_count=8,
 )
 LARGE_PAGES = QUICK._replace(page_count=1000, folded_count=1000)  # where round trips would only make a run longer
+LASTING = QUICK._replace(lease_min_ms=600_000, lease_max_ms=600_000)  # its lanes outlast their tombstones
 TASKS = 2  # of each program, which share its lanes
 CALLS = 24  # of each task, while faults strike
 LATE_NS = 2 * SECOND  # for which it continues afterwards
@@ -42,6 +44,7 @@ LOSING = frozenset({"wipe", "remove", "replace", "lose_host", "lose_zone", "lose
 LOSING_UNSYNCED = frozenset({"power", "bad_flush"})
 FOLDS_MAX = 100  # in the last check of a window
 FOLDING_READS = 10  # by new clients, of which one must get a counter folded
+DELETED_PAUSES_NS = (1, 1, 15 * SECOND)  # the longest lets GC take the tombstones, unless it waits as on a server
 SETBACK_MS = 600_000
 
 
@@ -108,6 +111,22 @@ class Counting(Program):
             "counter-serves", f"{FOLDING_READS} new clients have read a counter, and none has folded it"
         )
 
+    def check_delete(self, other: Program, pause_ns: int) -> Script[None]:
+        """Check that an increment does not bring back a count that an *other* program has deleted before a pause."""
+        series = Series("deleted", tuning=LASTING)
+        for amount in (1000, 100):
+            yield from self.calling(partial(calls.add, series=series, amount=amount, options={}))
+        deleting = other.spawn(other.calling(partial(_delete, series=series)))
+        while not deleting.done:
+            yield Sleep(10 * MS)
+        if deleting.error is not None:
+            raise deleting.error
+        yield Sleep(pause_ns)
+        yield from self.calling(partial(calls.add, series=series, amount=1, options={}))
+        view = yield from self.calling(partial(calls.read, series=series, options={}))
+        if view.value() != 1:
+            raise ViolationError("counted-once", f"one increment of a deleted counter gives {view.value()}")
+
     def finish(self, script: Script[object]) -> object:
         """Run the world until a script has ended, and return its result. It must not fail."""
         task = self.spawn(script)
@@ -155,6 +174,11 @@ def summarise(call: Call, series: Series, options: Options, *, ahead_ms: int = 0
         total = one.total + view.sum(era, one.sealed, cut)
         base[era] = layout.as_stored(one)._replace(cut=max(cut, one.sealed), total=total)
     yield from put(call, window, window.prefix + BASE, layout.encode(base), view.base_context, options)
+
+
+def _delete(call: Call, series: Series) -> CounterSteps[None]:
+    view = yield from calls.read(call, series, {})
+    yield from call._remove(series.items, [(lane.name, lane.context) for lane in view.lanes], {}, left_s(call))
 
 
 def _within(timeout_s: float, begin: Callable[[Call], CounterSteps[object]]) -> Begin:
@@ -237,6 +261,9 @@ class CounterUsers:
         program.finish(program.check_fold(self._histories[0]))
         for history in self._histories:
             program.finish(program.check_windows(history))
+        other = Program(self._sim, "deleting a counter", region=program.region)
+        program.finish(program.check_delete(other, self._sim.world.random("deleted").choice(DELETED_PAUSES_NS)))
+        other.stop()
         program.stop()
 
     def check_setback(self, unrest: Callable[[], str | None]) -> None:
