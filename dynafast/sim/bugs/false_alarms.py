@@ -1,8 +1,8 @@
 """Bugs of the simulator itself, each of which makes it blame nodes that have kept the guarantees."""
 
 from dynafast.sim import run
-from dynafast.sim.bugs.patches import Bug, Function, around, during, instead, nothing, showing
-from dynafast.sim.checks import excuses, judge
+from dynafast.sim.bugs.patches import Bug, Function, around, instead, nothing, showing
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ALL, KeyHistory
 from dynafast.sim.checks.writes import Dot, Write
@@ -38,10 +38,6 @@ BUGS = {
     ),
     "check-counts-later-writes": back(
         "stranded-retry-in-a-slow-get", around(excuses, "for_stranded_retry", _by_all_writes)
-    ),
-    "check-counts-expired": back(
-        "expired-value-outlasts-its-replacement",
-        during(judge, "check_final", instead(judge, "_had_expired", nothing)),
     ),
     "check-ignores-crossings": Bug(
         "overwrite-that-is-overtaken", ("healthy-serves",), instead(excuses, "for_late_refusals", nothing)

@@ -107,6 +107,7 @@ def saved_time_a_year_ahead(cluster: ScenarioCluster) -> None:
     host.start()
     cluster.wait(10)
     cluster.expect(len(host.disk.object_keys()) == kept, "the node deletes nothing as expired")
+    cluster.expect(host.node.cluster.replica.expired == 0, "the node deletes nothing of a value")
     cluster.unite()
     cluster.settle()
     cluster.expect(cluster.change(host, KEY, "get")[2] == "clock-ahead", "the node refuses requests")

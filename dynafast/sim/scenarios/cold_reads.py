@@ -20,10 +20,10 @@ def renewed_while_the_sweep_reads(cluster: ColdCluster) -> None:
     cluster.wait(1)
     replica.hot.drop(key)
     cluster.as_soon_as(lambda: key in process.fetched, "a thread has read the expired record")
-    cluster.part([host])  # so that nobody can replace what the sweep deletes
+    cluster.part([host])  # so that nobody can replace what the sweep drops
     process.pause()
     cluster.put(other, KEY, b"new")
     replica.merge(key, record_of(other.disk.present(key) or b""))  # as anti-entropy would
     process.resume()
     cluster.wait(1)
-    cluster.expect(cluster.stores(host, KEY), "the sweep leaves the new value")
+    cluster.expect(b"new" in (host.disk.present(key) or b""), "the sweep leaves the new value")

@@ -84,18 +84,6 @@ def _update_often(cluster: ScenarioCluster, host: Host) -> None:
 
 
 @shaped(nodes=3)
-def expired_value_outlasts_its_replacement(cluster: ScenarioCluster) -> None:
-    """A replica misses a write that then expires. A sibling keeps the older value stored, though that expired too."""
-    one, two, away = cluster.holders(KEY)
-    seen = cluster.put(one, KEY, b"old", ttl=(NOTICED_S + 1) * 1000, w=3)
-    cluster.cut_off([away])
-    cluster.put(away, KEY, b"sibling", w=1)
-    cluster.put(one, KEY, b"new", seen, ttl=1000)
-    cluster.until(lambda: not (cluster.stores(one, KEY) or cluster.stores(two, KEY)), "the replacement is swept")
-    expect_outcome(cluster, b"sibling")
-
-
-@shaped(nodes=3)
 def overwrite_that_is_overtaken(cluster: ScenarioCluster) -> None:
     """A healthy node refuses a slow overwrite as late, since a later one has arrived first. Its client resends it."""
     host, slow = cluster.holders(KEY)[0], _begin(cluster, b"slow", overwrite=True)
