@@ -60,7 +60,7 @@ def test_sums_are_right_at_every_step_and_borders_in_the_end(seed: int) -> None:
             replica.restore(key, value(counter=counter))
         elif dice > 0.998:
             replica.trees.rebuild(0)
-        check_derived("node", disk, replica)
+        check_derived("node", disk, replica, now_ms=0)
     finish(replica)
     pieces = replica.trees.pieces(0, 0, b"", None)
     assert pieces is not None

@@ -20,7 +20,7 @@ LEAVES = 256
 GRACE = from_ms(2 * TIMEOUT_MAX_MS)
 
 
-def check_derived(name: str, disk: Disk, replica: Replica) -> None:
+def check_derived(name: str, disk: Disk, replica: Replica, now_ms: int) -> None:
     """Check every partition whose tree is ready. Nothing may be staged.
 
     Raises:
@@ -47,17 +47,18 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
             raise ViolationError("trees-true", f"the tree of partition {partition} at {name} differs from its records")
         if partition not in corrupt and not _has_true_pieces(replica, partition, held):
             raise ViolationError("trees-true", f"a piece in partition {partition} at {name} differs from its records")
+        now = max(from_ms(now_ms), replica.gc.over)
         for key, record in held.items():
             if is_fenced_tombstone(key, record):
                 continue
-            if record.expiry() != NEVER and (key not in indexed or indexed[key] > _due(record, replica)):
+            if record.expiry() != NEVER and (key not in indexed or indexed[key] > _due(record, now)):
                 raise ViolationError("index-complete", f"the expiry index of {name} misses {key[8:]!r}")
 
 
-def _due(record: Record, replica: Replica) -> int:
+def _due(record: Record, now: int) -> int:
     """Return the timestamp by which the index must bring up a record that is not permanent."""
     newest = max(record.top_stamp(), *(time for _, _, time in record.context))
-    return max(record.expiry(), max(newest, replica.gc.over) + GRACE)
+    return max(record.expiry(), max(newest, now) + GRACE)
 
 
 def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> None:
