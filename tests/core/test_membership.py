@@ -146,7 +146,9 @@ def test_a_joiner_whose_store_is_busy_when_its_seats_come_takes_them_later(monke
     refused: list[Batch] = []
 
     def busy(batch: Batch) -> int:
-        if len(refused) < 3 and any(joiner.node.cluster.own.id in key for _, key, _ in batch.ops):  # its own entry
+        has_own_entry = any(joiner.node.cluster.own.id in key for _, key, _ in batch.ops)
+        # A milestone may use the disk's reserve, and moves no seat.
+        if len(refused) < 3 and has_own_entry and not batch.frees_space:
             refused.append(batch)
             raise StoreBusyError("stall")
         return write(batch)

@@ -100,7 +100,7 @@ class Entry:
         id: 8 bytes.
         address: where the node takes connections, ``HOST:PORT``.
         generation: grows with every start of the node. See also `LOSS_GENERATION`.
-        version: counts the changes of the entry since that start.
+        version: counts changes and milestones since that start (`dynafast.core.cluster.versions`).
         seats: the seats that the node serves or has given away, as `dynafast.core.cluster.seats.pack` writes them.
         incarnation: 8 random bytes, drawn at every start.
         earlier: the starts before this one, as the data directory had them.

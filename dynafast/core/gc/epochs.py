@@ -7,6 +7,7 @@ from dynafast._ext.request.view import Peer
 from dynafast.backoff import Backoff
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.cluster.versions import changes_of
 from dynafast.errors import DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import is_uint
 
@@ -54,12 +55,14 @@ def is_view_current(cluster: ClusterState) -> bool:
 def view_hash(cluster: ClusterState) -> int:
     """Return a hash of everything that decides who is a member and who serves which seats. A restart changes it too.
 
-    While the view lags behind the entries, no other node has the same hash.
+    While the view lags behind the entries, no other node has the same hash. Milestones count only beside
+    a node of release 0.5.0, which cannot tell them from changes.
     """
     rows: list[object] = [] if is_view_current(cluster) else [cluster.own.id]
+    is_mixed = cluster.is_mixed
     for id, entry in sorted(cluster.membership.entries.items()):
         shown = cluster.own if id == cluster.own.id else entry
-        rows.append([id, shown.generation, shown.version, shown.status.value])
+        rows.append([id, shown.generation, shown.version if is_mixed else changes_of(shown), shown.status.value])
     return xxh3_64_intdigest(dumps(rows))
 
 
@@ -88,7 +91,7 @@ def check_new(cluster: ClusterState, epoch: int) -> None:
 def enter(cluster: ClusterState, epoch: int, view: int) -> None:
     """Raise this node's GC epoch to *epoch*, so that it refuses all frames from earlier epochs.
 
-    The caller must sync before it tells the leader. Raises RefusedError or StoreError.
+    The caller must use `Milestones.once_known` before it tells the leader. Raises RefusedError or StoreError.
     """
     check_view(cluster, view)
     check_new(cluster, epoch)

@@ -4,7 +4,7 @@ Every start of a node draws a random incarnation, and remembers the incarnations
 three rules:
 
 1. If the data directory of a start lacks something that its node has told other nodes, it is an old copy. That start
-   must end.
+   must end. A node that writes tells them something new every few seconds (`dynafast.core.membership.milestones`).
 2. A data directory is locked while a start uses it, so the next start on the same directory begins after the last one
    has ended. If a start still responds when a later one calls, the later one runs on a copy. The later one must end,
    never the earlier one.
@@ -31,7 +31,7 @@ from dynafast.protocol import Status
 from dynafast.storage.interface import Batch
 
 TOLD_MAX = 1024  # versions of this node's entry that are remembered
-LISTEN_NS = 2_000_000_000  # a start waits this long to hear what other nodes know of it, and then serves anyway
+LISTEN_NS = 2_000_000_000  # a start waits this long to hear what other nodes know of it, and then takes requests
 CALL_NS = 5_000_000_000  # before that, a start at a new address calls at the last one for this long
 CALL_ALONE_NS = 500_000_000  # the same in a cluster of one, where no other node could take a copy for the node
 RESPONSE_MS = 1_000
@@ -66,7 +66,7 @@ class Incarnations(BackgroundTask):
     # ---- the beginning of this start
 
     def tick(self, now_ns: int) -> None:
-        """Begin to serve once the wait for other nodes is over: what this node has is better than nothing."""
+        """Begin to take requests once the wait for other nodes is over. `Timekeeper` decides for which quorums."""
         if self.runner.requests.starting and self._has_waited(now_ns):
             self.runner.requests.starting = False
 
@@ -136,7 +136,8 @@ class Incarnations(BackgroundTask):
     def tell(self, entry: Entry) -> None:
         """Remember an entry of this node that other nodes may hear of from now on."""
         self._told[entry.version] = entry
-        self._told.pop(entry.version - TOLD_MAX, None)
+        if len(self._told) > TOLD_MAX:
+            del self._told[next(iter(self._told))]
 
     def hear(self, entry: Entry) -> None:
         """A peer has sent an entry of this node. Find out whether either start runs on a copy of the data directory.

@@ -104,6 +104,8 @@ def copy_started_aside(cluster: ScenarioCluster) -> None:
 def copy_that_cannot_ask_its_node(cluster: ScenarioCluster) -> None:
     """A copy of a running node's directory reaches only the other nodes. These ask the node whether it still runs."""
     live = cluster.hosts[1]
+    # After the node's last milestone, nothing shows that the copy is old.
+    cluster.wait(6)
     copy = _start_copy(cluster, live.disk.copy(), [live])
     cluster.until(lambda: copy.ended, "the copy ends")
     cluster.expect(live.up and copy.ended == "copy", f"the node runs, and the copy is told so: {copy.ended}")

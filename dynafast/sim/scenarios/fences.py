@@ -13,6 +13,7 @@ from dynafast._ext.data.replica import MODE_GIVEN, Replica
 from dynafast.core.gc.barrier import Barriers
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
+from dynafast.core.membership.milestones import Milestones
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
@@ -191,6 +192,9 @@ def restarted_before_the_fence(cluster: ScenarioCluster) -> None:
     cluster.wait(3)  # if its member entry changed after the copy, the node would refuse to start on it
     _hold(cluster)
     deletion = _Deletion(cluster, stale=True)
+    # The disk comes back before the node's next milestone, so nobody recognises it.
+    deletion.last.node.runner.component(Milestones)._next_ns = cluster.world.now + 60 * SECOND
+    cluster.wait(0.1)
     before = deletion.last.disk.copy()
     _replica(deletion.last).merge(deletion.key, deletion.tombstone)
     deletion.await_verification()
@@ -373,8 +377,9 @@ def written_before_the_reap(cluster: ScenarioCluster) -> None:
 def repair_during_a_reap(cluster: ScenarioCluster) -> None:
     """One replica cannot reap yet, and repair sends its tombstone to one that has. It must not spread again."""
     deletion = _verified(cluster)
-    deletion.leader.node.runner.component(Barriers).begin(epoch := deletion.leader.node.coordinator.time)
-    cluster.as_soon_as(lambda: _replica(deletion.last).epoch == epoch, "the replica enters the fence")
+    barriers = deletion.leader.node.runner.component(Barriers)
+    barriers.begin(deletion.leader.node.coordinator.time)
+    cluster.as_soon_as(lambda: not barriers._is_leading, "the barrier has passed")
     cluster.fill_disks(deletion.last)
     cluster.wait(2)
     deletion.delayed_frame(deletion.last)()
