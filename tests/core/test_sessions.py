@@ -1,5 +1,7 @@
 """Last write wins through the Redis port, and touches at coordinators that are behind."""
 
+from itertools import product
+
 import pytest
 
 from dynafast.client.calls.keys import CAN_TOUCH
@@ -37,10 +39,17 @@ def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, exp
     cluster = Cluster(4)
     for key in KEYS:
         assert ask(RedisPipe(cluster.members[0]), f"SET {key} old EX 1800") == "OK"
-    for half, line in ((cluster.members[:2], first), (cluster.members[2:], second)):
-        pipe = run_only(cluster, half)
+    halves = cluster.members[:2], cluster.members[2:]
+    links = [*product(*halves), *product(*reversed(halves))]
+    for link in links:
+        cluster.hold(*link)
+    for half, line in zip(halves, (first, second), strict=True):
+        run_ms(cluster, 5_000)
+        pipe = RedisPipe(half[0])
         assert {ask(pipe, line.replace("KEY", key)) for key in KEYS} <= {"OK", 1}
-    run_only(cluster, cluster.members)
+    for link in links:
+        cluster.release(*link)
+    run_ms(cluster, 5_000)
     for key in KEYS:
         assert [row[4] for row in cluster.client(1).ask(Op.GET, key.encode(), {"r": 3})[2]] == expected
 

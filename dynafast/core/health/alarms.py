@@ -14,7 +14,7 @@ Responses to heartbeats carry these alarms, so that ``status`` shows them at any
   its data directory was empty.
 * A member runs a release or a data format that this node does not serve with. That is logged once.
 * No other machine has reached this new node (`dynafast.core.membership.reachability`).
-* A clock is wrong (`Timekeeper`).
+* A clock is wrong, or nobody has vouched for this node (`Timekeeper`).
 * The certificate expires soon, or has expired (`Certificate`).
 * The node has refused requests as ``overloaded`` in the last minute (`dynafast.core.health.refusals`).
 """
@@ -84,6 +84,9 @@ class Alarms(BackgroundTask):
         told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
         told += [STALLED] * self._stalled + self._of_store + self.disk
         told += [unreached_text(self.cluster)] if self._unreached else []
+        requests = self.runner.requests
+        if requests.unvouched is not None and not (requests.starting or self.cluster.clock.ahead):
+            told.append(requests.unvouched)
         told += self.runner.component(Timekeeper).warnings() + self.runner.component(Certificate).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])

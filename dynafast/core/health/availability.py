@@ -7,6 +7,7 @@ available if they are so in this node's region.
 from collections import Counter
 from collections.abc import Collection
 
+from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer, View, count_hosts
 from dynafast.core.background.runner import BackgroundRunner, Component
 from dynafast.core.cluster.state import ClusterState
@@ -69,7 +70,20 @@ class Availability(Component):
         writers = [peer for peer in readers if not (unwritable if peer.me else peer.full)]
         if self._voters != (readers, writers):
             self._voters, self._counts = (readers, writers), self._compute(_Voters(readers), _Voters(writers))
-        return {"available_partitions": self._counts}
+        return {"available_partitions": self._counts if self.runner.requests.unvouched is None else self._unvouched()}
+
+    def _unvouched(self) -> Counts:
+        """Return the counts without those of the quorums that this node may not coordinate yet."""
+        facts, may_coordinate = self.cluster.facts, self.runner.requests.may_coordinate
+        agreement = majority(facts.replicas)
+        needs = {
+            "ordinary": {"read": facts.read_quorum, "write": facts.write_quorum},
+            "atomic": {"read": agreement, "write": agreement},
+        }
+        return {
+            kind: {use: count if may_coordinate(needs[kind][use]) else 0 for use, count in counts.items()}
+            for kind, counts in self._counts.items()
+        }
 
     def _layout(self, partition: int) -> Layout:
         return frozenset(self.cluster.view.seats(partition)), tuple(self.cluster.seats.lost.get(partition, ()))

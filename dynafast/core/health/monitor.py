@@ -39,6 +39,7 @@ class Fault(Enum):
     CUT_OFF = "this node reaches too few hosts for a quorum: check its network, and whether the others are up"
     PARTLY_CUT_OFF = "this node reaches fewer hosts than its peers do: check its network"
     CLOCK_AHEAD = "the saved time of this node is in the future"
+    UNVOUCHED = "this node has restarted, and waits for most hosts to confirm that it is still a member"
     SLOW = "this node responds much more slowly than its peers: check its CPU and its network"
 
 
@@ -189,6 +190,9 @@ class HealthMonitor(BackgroundTask):
     def _diagnose(self, *, hosts: int) -> Fault | None:
         if self.cluster.clock.ahead:
             return Fault.CLOCK_AHEAD
+        requests = self.runner.requests
+        if not (requests.starting or requests.may_coordinate(self.cluster.facts.quorums.usual)):
+            return Fault.UNVOUCHED
         # The hosts that this node cannot reach may all be dead. But it has no majority for any key then either.
         if self.reached_local_hosts < majority(self.cluster.local_view.most) <= hosts - self.reached_local_hosts:
             return Fault.CUT_OFF

@@ -33,6 +33,8 @@ class Readiness:
         needed = min(cluster.local_view.quorums.usual, cluster.local_view.most)
         if hosts < needed:
             return f"a quorum needs {needed} hosts, and this node reaches {hosts}"
+        if not self._runner.requests.may_coordinate(cluster.facts.quorums.usual):
+            return Fault.UNVOUCHED.value
         # After a start at a new IP address, DNS caches may hide this node from peers that it can reach itself. Later, a
         # peer that does not call is more likely at fault than this node.
         if not self._was_ready and not all(

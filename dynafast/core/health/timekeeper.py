@@ -1,11 +1,14 @@
 """Keeps the steady time of this node (`dynafast._ext.clock`) in step with the cluster, whatever one clock says.
 
+The same reports tell a node that it still belongs: a peer sends them only over a connection that it has accepted, and
+it refuses a node that was removed, or that runs on an old copy of its data directory.
+
 Nodes report their steady time and their system clock in HELLO and in heartbeats. The *vote* of a host is the later of
 the two. These are the rules:
 
 1. The steady time steps forward to the latest time that most hosts vote for. A large step must be voted for twice.
 2. A node starts unverified. It is verified when the votes of most hosts agree, or when it hears a verified peer.
-   Until then it serves, but deletes nothing as expired and leads no garbage collection.
+   Until then it deletes nothing as expired and leads no garbage collection.
 3. Every node follows the verified peer that is furthest ahead. So what has expired for one has soon expired for all.
 4. An unverified node whose saved time is far ahead of the cluster's is *ahead*: nobody follows it, and it coordinates
    no requests until ``dynafast reset-clock`` has been run on its data directory.
@@ -14,6 +17,11 @@ the two. These are the rules:
 6. A region serves alone, so its hosts may make up for their downtime among themselves, until they are first verified.
    That verifies nothing. If they were wrong by over a minute, rule 4 stops them. A smaller error spreads with the
    timestamps of their writes, which later writes must exceed.
+7. A node starts *unvouched*: it may have been removed while it was down, and its time lacks its downtime. So it
+   coordinates no quorum above one. That ends once it is verified, or once it has the time of most hosts of its region,
+   or that of a vouched peer there. It may vote before that, since a vouched coordinator asks only members.
+
+`dynafast.core.cluster.witnesses` says which hosts count.
 
 A report takes time to arrive, so it can only understate a clock. Following reports therefore does not speed time up.
 """
@@ -27,6 +35,7 @@ from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.cluster.witnesses import Witnesses, witnesses_of
 from dynafast.errors import StoreError
 from dynafast.messages import ClockReport, TimeReport
 
@@ -45,11 +54,15 @@ _WARNINGS = {
     "ahead": "the saved time is {gap} ahead of the cluster's, so this node refuses requests: "
     "stop it and run dynafast reset-clock on its data directory",
     "unverified": "the clock is not verified, since most hosts are down or their clocks disagree: "
-    "this node may misjudge TTLs, and deletes no expired values",
+    "this node deletes no expired values",
     "fast": "the system clock is {gap} ahead of the cluster's time: correct it",
     "slow": "the system clock is {gap} behind the cluster's time: correct it, "
     "or if it is right, stop all nodes and run dynafast reset-clock on each",
 }
+_UNVOUCHED = (
+    "{name} has restarted, and waits for {witnesses} with agreeing clocks, or for a node that has met them, to confirm "
+    "that it is still a member. Until then it serves only quorums of one, as with degrade=True"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +73,7 @@ class _ClockReport:
     steady_ns: int
     vote_ns: int
     verified: bool
+    vouched: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +85,7 @@ class _Majority:
 
 
 class Timekeeper(BackgroundTask):
-    """Steps the clock of this node, verifies it, and warns of wrong clocks.
+    """Steps the clock of this node, verifies it, notices when the node is vouched for, and warns of wrong clocks.
 
     Attributes:
         unverified: the ids of the peers whose clock was not verified at their last report.
@@ -84,8 +98,8 @@ class Timekeeper(BackgroundTask):
         self.era = identity.load_era(cluster.store)
         self._clock = cluster.clock
         self._reports: dict[bytes, _ClockReport] = {}
-        self._hosts = 0
-        self._region: set[str] = set()  # the hosts of this node's region; none without regions
+        self._witnesses: Witnesses
+        self._is_vouched = False
         self._was_verified = False  # before a suspend
         self._started_ns = self._counted_ns = self._saved_ns = 0
         self._proposed_ns: int | None = None  # when most hosts first voted for a large step
@@ -97,12 +111,24 @@ class Timekeeper(BackgroundTask):
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
         """See `Component`."""
-        self._hosts = len({entry.host for entry in self.cluster.members()})
-        if self.cluster.facts.regions:
-            self._region = {entry.host for entry in self.cluster.local_members()}
-        self._clock.alone = self._hosts == 1
+        self._witnesses = witnesses_of(self.cluster)
+        self._clock.alone = len(self._witnesses.cluster) == 1
         if self._clock.alone:
             self._clock.verified, self._clock.ahead = True, False
+            self._vouch()
+        elif not self._is_vouched:
+            self.runner.requests.unvouched = _UNVOUCHED.format(name=self.cluster.own.name, witnesses=self._awaited())
+
+    def _awaited(self) -> str:
+        """Return in words which hosts could vouch for this node."""
+        hosts = self._witnesses.region or self._witnesses.cluster
+        where = " of its region" if self._witnesses.region else ""
+        return f"{majority(len(hosts))} of the {len(hosts)} hosts{where}"
+
+    def _vouch(self) -> None:
+        """Rule 7: let this node coordinate all quorums, for as long as it runs."""
+        self._is_vouched = True
+        self.runner.requests.unvouched = None
 
     # ---- what peers exchange
 
@@ -114,6 +140,8 @@ class Timekeeper(BackgroundTask):
         fields = TimeReport(time=0 if clock.ahead else clock.now())
         if to_peer:
             fields["clock"] = own
+        if to_peer and self._is_vouched and not clock.verified:
+            fields["vouched"] = True
         if self.era:
             fields["era"] = self.era
         return fields
@@ -130,7 +158,9 @@ class Timekeeper(BackgroundTask):
             return
         clock, now_ns = self._clock, self.runner.now_ns
         vote_ns = max(theirs.steady_ms, theirs.system_ms) * MS - now_ns
-        self._reports[peer.id] = _ClockReport(requested_ns, theirs.steady_ms * MS - now_ns, vote_ns, theirs.verified)
+        steady_ns = theirs.steady_ms * MS - now_ns
+        vouched = fields.get("vouched", False)
+        self._reports[peer.id] = _ClockReport(requested_ns, steady_ns, vote_ns, theirs.verified, vouched)
         if theirs.verified:
             self.unverified.discard(peer.id)
         else:
@@ -176,7 +206,7 @@ class Timekeeper(BackgroundTask):
     def _count(self) -> None:
         clock, now_ns = self._clock, self.runner.now_ns
         self._reports = {id: one for id, one in self._reports.items() if one.requested_ns >= now_ns - FRESH_NS}
-        agreed = self._majority(0)
+        agreed = self._majority(self._witnesses.cluster, 0)
         if not clock.verified:
             self._verify(agreed)
             self._follow_region()
@@ -185,18 +215,18 @@ class Timekeeper(BackgroundTask):
             clock.step(0 if agreed is None else agreed.low_ms)
         elif self._proposed_ns is None:
             self._proposed_ns = now_ns
-        elif (confirmed := self._majority(self._proposed_ns + CONFIRM_NS)) is not None:
+        elif (confirmed := self._majority(self._witnesses.cluster, self._proposed_ns + CONFIRM_NS)) is not None:
             self._proposed_ns = None
             self._step(confirmed.low_ms)
 
-    def _majority(self, since_ns: int) -> _Majority | None:
-        """Count the votes in the reports that were requested since *since_ns*; None if most hosts have not voted."""
-        most = majority(self._hosts)
-        ordered = sorted(self._votes(since_ns).values())
+    def _majority(self, hosts: frozenset[str], since_ns: int) -> _Majority | None:
+        """Count the votes of *hosts* that were requested since *since_ns*; None if most of them have not voted."""
+        most = majority(len(hosts))
+        ordered = sorted(vote_ms for host, vote_ms in self._votes(since_ns).items() if host in hosts)
         if len(ordered) < most:
             return None
         low_ms, high_ms = ordered[-most], ordered[most - 1]
-        return _Majority(low_ms, is_decisive=len(ordered) == self._hosts or high_ms - low_ms <= MAX_OFFSET_MS)
+        return _Majority(low_ms, is_decisive=len(ordered) == len(hosts) or high_ms - low_ms <= MAX_OFFSET_MS)
 
     def _votes(self, since_ns: int) -> dict[str, int]:
         """Return the vote of this host, and of each that has reported since *since_ns*."""
@@ -209,15 +239,26 @@ class Timekeeper(BackgroundTask):
         return votes
 
     def _follow_region(self) -> None:
-        """Rule 6: advance an unverified clock to the latest time that most hosts of its region vote for."""
-        clock = self._clock
-        if not self._region or not self._may_lack_downtime() or clock.ahead or self._awaits_peers():
+        """Rules 6 and 7: advance an unverified clock to the time of most hosts of its region, or of a vouched peer.
+
+        Without regions, such a peer is one that has been suspended since it was verified.
+        """
+        if not self._may_lack_downtime() or self._clock.ahead or self._awaits_peers():
             return
-        votes = self._votes(self.runner.now_ns - FRESH_NS)
-        ordered = sorted(vote_ms for host, vote_ms in votes.items() if host in self._region)
-        most = majority(len(self._region))
-        if len(ordered) >= most:
-            self._step(self._within_own_vote(ordered[-most]))
+        since_ns = self.runner.now_ns - FRESH_NS
+        agreed = self._majority(self._witnesses.region, since_ns)
+        if agreed is not None:
+            self._follow(agreed.low_ms, vouches=agreed.is_decisive)
+        for id, report in self._reports.items():
+            is_witness = report.vouched and report.requested_ns >= since_ns and not self.cluster.peers[id].remote
+            if is_witness and not self._is_vouched:
+                self._follow((report.steady_ns + self.runner.now_ns) // MS, vouches=True)
+
+    def _follow(self, steady_ms: int, *, vouches: bool) -> None:
+        """Step towards an unverified time. It *vouches* for this node only if that can adopt its timestamps then."""
+        self._step(self._within_own_vote(steady_ms))
+        if vouches and abs(self._clock.steady_ms - steady_ms) <= MAX_OFFSET_MS:
+            self._vouch()
 
     def _may_lack_downtime(self) -> bool:
         """Whether the time is unverified since the start. A suspend loses none, as the monotonic clock counts it."""
@@ -241,6 +282,8 @@ class Timekeeper(BackgroundTask):
             clock.ahead = self._lead_ms > MAX_OFFSET_MS
             clock.verified = not clock.ahead
             clock.step(max(trusted))
+            if clock.verified:
+                self._vouch()
         elif agreed is not None:
             clock.step(agreed.low_ms)
 

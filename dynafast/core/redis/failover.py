@@ -65,7 +65,7 @@ class Failover:
         facts, health = self._cluster.facts, self._health
         if health.fault is Fault.CUT_OFF:  # ordinary keys may need less than a majority
             return setting == "resp" and health.reached_local_hosts >= facts.quorums.usual
-        return health.fault is not Fault.CLOCK_AHEAD
+        return health.fault not in (Fault.CLOCK_AHEAD, Fault.UNVOUCHED)
 
     @property
     def is_draining(self) -> bool:

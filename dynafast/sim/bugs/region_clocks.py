@@ -1,5 +1,9 @@
 """The injected bugs of the rule by which a region keeps the time alone."""
 
+from dataclasses import replace
+
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.health import timekeeper
 from dynafast.core.health.timekeeper import TIME_MAX_MS, Timekeeper
 from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
 from dynafast.sim.machines import joining
@@ -14,9 +18,12 @@ def _verifying(follow_region: Function, keeper: Timekeeper) -> None:
     clock.verified |= clock.steady_ms > before_ms
 
 
-def _as_the_only_host(follow_region: Function, keeper: Timekeeper) -> None:
-    keeper._region &= {keeper.cluster.own.host}
-    follow_region(keeper)
+def _as_the_only_host(witnesses_of: Function, cluster: ClusterState) -> object:
+    return replace(witnesses_of(cluster), region=frozenset({cluster.own.host}))
+
+
+def _with_any_region(witnesses_of: Function, cluster: ClusterState) -> object:
+    return replace(witnesses_of(cluster), region=frozenset(entry.host for entry in cluster.local_members()))
 
 
 def _trusting_the_seed(enter: Function, *given: object, **_named: object) -> object:
@@ -43,7 +50,10 @@ BUGS = {
         instead(Timekeeper, "_may_lack_downtime", lambda keeper: not keeper.cluster.clock.verified),
     ),
     "one-host-speaks-for-region": Bug(
-        "one-wrong-clock-in-a-lone-region", TOO_FAR_AHEAD, around(Timekeeper, "_follow_region", _as_the_only_host)
+        "one-wrong-clock-in-a-lone-region", TOO_FAR_AHEAD, around(timekeeper, "witnesses_of", _as_the_only_host)
+    ),
+    "only-host-speaks-for-region": Bug(
+        "only-host-of-a-region-restarts-ahead", TOO_FAR_AHEAD, around(timekeeper, "witnesses_of", _with_any_region)
     ),
     "joiner-takes-unverified-time": Bug(
         "node-joins-a-region-that-is-ahead", TOO_FAR_AHEAD, around(joining, "enter", _trusting_the_seed)

@@ -2,8 +2,8 @@
 
 The times here are *offsets* from the true time of the simulation, in nanoseconds. Histories allow only for the offsets
 that nodes really had while a value lived. Each process checks at every tick that its own is not `is_too_far_ahead`. So
-a wrong clock on a minority of the hosts excuses no early expiry at all, unless those are most hosts of a region, and
-one of its nodes starts.
+a wrong clock on a minority of the hosts excuses no early expiry at all, unless those are most of a region's
+several hosts, and one of its nodes starts.
 """
 
 from collections import Counter
@@ -120,11 +120,14 @@ class ClockWatch:
         return steady_ns > self._allowed_ns + LEAD_SLACK_NS
 
     def see_unverified(self, cluster: ClusterState) -> None:
-        """Record what most clocks of its region may tell a node that has not been verified since its start."""
+        """Record what most clocks of its region may tell a node that has not been verified since its start.
+
+        A single host is not most of anything, even if it is all of its region.
+        """
         hosts: Counter[str] = Counter()
         for entry in cluster.local_members():
             hosts[entry.host] = max(hosts[entry.host], self._fastest.get(entry.name, 0))
-        if hosts:
+        if len(hosts) > 1:
             self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts.values()))
 
     def allows_for_region(self, steady_ns: int, cluster: ClusterState) -> bool:

@@ -1,7 +1,8 @@
 """Checks two promises of a cluster with regions, for as long as a run lasts.
 
 ``lag-is-bound``: a region has every write that another one acknowledged longer ago than the lag that any node shows.
-``region-keeps-time``: an unverified node does not lose its downtime while it reaches most hosts of its region.
+``region-keeps-time``: an unverified node does not lose its downtime while it reaches most of its region's hosts,
+if those are at least two.
 """
 
 from collections import Counter
@@ -144,7 +145,7 @@ class RegionWatch:
         on_time = {other.id for other in self._sim.running if other.skew_ms >= 0}
         members = cluster.local_members()
         reached = {entry.host for entry in members if entry.id in on_time and cluster.peers[entry.id].usable}
-        return 2 * len(reached) > len({entry.host for entry in members})
+        return len(reached) > 1 and 2 * len(reached) > len({entry.host for entry in members})
 
 
 def _covers(context: dict[int, int], write: Write) -> bool:

@@ -124,14 +124,14 @@ def saved_time_a_year_ahead(cluster: ScenarioCluster) -> None:
     check_recovered(cluster.sim)
 
 
+@shaped(nodes=3, replicas=1, r=1, w=1)
 def minority_with_a_wrong_time(cluster: ScenarioCluster) -> None:
-    """Two replicas of a lock start without the other hosts, one a year ahead. It must not release the lock."""
-    one, two, _ = cluster.holders(ATOMIC_PREFIX + KEY)
+    """The only replica of a lock starts without the other hosts, a year ahead. It must not release the lock."""
+    [one] = cluster.holders(ATOMIC_PREFIX + KEY)
     cluster.change(one, KEY, "set", b"held", **HALF_HOUR)
     _poison(cluster, one, epoch=False)
-    two.kill()
-    cluster.part([one, two])
-    cluster.start(one, two)
+    cluster.part([one])
+    cluster.start(one)
     cluster.wait(5)
     answer = cluster.change(one, KEY, "set", b"taken", version=0)
     cluster.expect(answer[0] == Op.ERROR, "the lock is not released")

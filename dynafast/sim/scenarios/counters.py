@@ -290,7 +290,7 @@ def increment_waits_on_dead_fallbacks(cluster: CounterCluster) -> None:
 
 
 def nodes_restart_after_their_promise(cluster: CounterCluster) -> None:
-    """Two idle nodes promise a time, and restart where nobody tells them the time. Then they take an increment."""
+    """Two idle nodes promise a time, and restart where nobody tells them the time. Then they degrade an increment."""
     cluster.add()
     cluster.wait(15)
     cluster.expect(cluster.seal(), "there is a horizon")
@@ -299,7 +299,7 @@ def nodes_restart_after_their_promise(cluster: CounterCluster) -> None:
         host.lose_power(whole_tail=True)
     cluster.start(*cluster.fallbacks)
     cluster.until(lambda: all(host.node.serves for host in cluster.fallbacks), "the nodes serve")
-    cluster.add(cluster.program(*cluster.fallbacks), timeout_s=4)
+    cluster.add(cluster.program(*cluster.fallbacks), timeout_s=4, degrade=True)
 
 
 def open_lane_beside_a_seal(cluster: CounterCluster) -> None:

@@ -31,7 +31,8 @@ def _overwrite_ahead(cluster: ScenarioCluster, ahead_ms: int, **options: Any) ->
     one.set_clock(ahead_ms)
     cluster.start(one, two)
     cluster.until(lambda: one.node.serves and two.node.serves, "two nodes serve")
-    written = cluster.put(one, KEY, OLD, overwrite=True, **options)
+    # Two clocks that disagree vouch for nothing, so only a quorum of one is served.
+    written = cluster.put(one, KEY, OLD, overwrite=True, w=1, **options)
     one.set_clock(0)
     cluster.heal()
     return written

@@ -111,6 +111,19 @@ def only_host_of_a_region_is_suspended(cluster: ScenarioCluster) -> None:
     _recover(cluster)
 
 
+@shaped(nodes=3, regions=2, distance_ms=40)
+def only_host_of_a_region_restarts_ahead(cluster: ScenarioCluster) -> None:
+    """Its clock is 40 s ahead, and it is cut off. It serves only quorums of one, and nobody follows its clock."""
+    [host] = _in(cluster, WEST)
+    cluster.put(host, KEY, b"ada", ttl=35_000, w=6)
+    cluster.part([host])
+    _restart_with_clocks(cluster, [host], 40_000)
+    cluster.expect(cluster.ask(host, Op.GET, KEY, None)[2] == "unavailable", "it waits for the east")
+    cluster.put(host, b"degraded", b"bob", w=1)
+    cluster.heal()
+    cluster.expect(all(_lead_ms(cluster, one) < 2000 for one in cluster.hosts), "all nodes keep the time")
+
+
 @two_regions
 def one_wrong_clock_in_a_lone_region(cluster: ScenarioCluster) -> None:
     """One clock of three is wrong when the east restarts alone. No node follows it."""

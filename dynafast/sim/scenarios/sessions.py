@@ -37,7 +37,7 @@ def overwrite_after_a_restart_without_a_majority(cluster: ScenarioCluster) -> No
     cluster.put(there, KEY, b"earlier", overwrite=True)
     cluster.start(*side)
     cluster.wait(10)
-    cluster.put(here, KEY, b"later", overwrite=True)
+    cluster.put(here, KEY, b"later", overwrite=True, w=1)
     expect_outcome(cluster, b"later")
 
 
