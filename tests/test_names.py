@@ -13,7 +13,7 @@ RETIRED = [
     (r"(un)?answer(s|ed|ing)?", "response, respond", 452),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
-    (r"folders?", "directory", 250),
+    (r"folders?", "directory", 249),
     (r"damage[ds]?", "corrupt", 30),
     (r"processors?", "core, CPU", 8),
     (r"figures", "metrics", 3),

@@ -42,7 +42,7 @@ MUST_NOT_HIDE = [
     (Excuse.LOST_TAIL, "for_missed_writes", for_all_writes, "list-one-replica", "scan-after-a-lost-tail"),
     (Excuse.SLOPPY_READ, "for_stale_read", always, "list-one-replica", "scan-after-an-expiry"),
     (Excuse.EXPIRED, "for_absence", for_all_writes, "list-one-replica", "scan-after-an-expiry"),
-    (Excuse.RESTORED_DIRECTORY, "for_restored_key", always, "drop-collected", "feed-after-a-restored-directory"),
+    (Excuse.RECENT_COPY, "for_restored_key", always, "drop-collected", "feed-after-a-restored-directory"),
     (Excuse.SHIFTED_EXPIRY, "for_differing_copy", always, "drop-collected", "feed-of-a-value-with-a-ttl"),
     (Excuse.UNTOLD_REMOVAL, "for_hiding_response", always, "write-quorum-of-one", "put-at-an-untold-removed-node"),
     (Excuse.CLOCK_ERROR, "for_ignored_timestamps", always, "keep-outranked", "overwrites-after-a-leap"),
@@ -167,7 +167,7 @@ def test_a_restored_directory_excuses_only_later_responses_about_the_keys_that_i
     stage.sim.restore_directory(host, copy)
     assert excuses.for_restored_key(stage.sim, ATOMIC_PREFIX + key)
     stage.wait(0.01)
-    with needing("restored-directory") if is_excused else pytest.raises(ViolationError, match="linearizable"):
+    with needing("recent-copy") if is_excused else pytest.raises(ViolationError, match="linearizable"):
         invariants.check_atomic(stage.sim)
 
 
@@ -175,7 +175,7 @@ def test_a_restored_directory_explains_only_a_gap_that_names_its_host():
     stage = started(nodes=3)
     stage.hosts[0].kill()
     stage.sim.restore_directory(stage.hosts[0], stage.hosts[0].disk.copy())
-    assert excuses.for_gap(stage.sim, ["n0", "n1"], {"n1"}, 2) is Excuse.RESTORED_DIRECTORY
+    assert excuses.for_gap(stage.sim, ["n0", "n1"], {"n1"}, 2) is Excuse.RECENT_COPY
     assert excuses.for_gap(stage.sim, ["n1", "n2"], {"n1"}, 2) is None
     assert excuses.for_gap(stage.sim, ["n0"], set(), 2) is None
 

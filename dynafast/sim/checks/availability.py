@@ -4,14 +4,19 @@ A put needs any W reachable hosts of its region. A get needs R, and may fail if 
 clients prove nothing about that, since the faults change while a request is in flight. So this check looks for
 *islands*: healthy nodes that reach each other and no other member, and agree on all member entries. It sends each
 island a put and a get for every partition, and judges the responses that come while the island is still the same.
+
+Only a minority in which every node has restarted may refuse those, and so may nodes whose clocks disagree.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 from itertools import count, cycle
 from typing import Any, NamedTuple
 
 from dynafast.protocol import Op
+from dynafast.sim.checks.belonging import are_most_hosts
+from dynafast.sim.checks.clocks import LEAD_SLACK_NS
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.operators import OperatorRequest, told
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -20,6 +25,7 @@ from dynafast.sim.machines.world import MS
 
 LOOK_NS = 100 * MS
 TIMEOUT_MS = 1000
+LOOKS_TO_VOUCH = 20  # in so many looks, a node hears its peers several times
 REFUSALS = frozenset({"unavailable", "uncertain"})  # a timeout proves nothing, since links and disks may be slow
 
 
@@ -49,13 +55,15 @@ class AvailabilityWatch:
         self._numbers = count()
         self._seen: list[Island] = []  # at the last look
         self._probed: list[Island] = []
+        self._unvouched: Counter[tuple[Island, Process]] = Counter()  # for how many looks in a row, without a reason
         self.served = 0
 
     def watch(self) -> None:
         """Probe each island once it has lasted for a moment. Do so until the faults end."""
         if self._sim.faulty:
             islands = self._islands()
-            lasting = [island for island in islands if island in self._seen]
+            self._check_vouched(islands)
+            lasting = [island for island in islands if island in self._seen and _is_vouched(island)]
             for island in lasting:
                 if island not in self._probed:
                     self._probe(island)
@@ -64,9 +72,18 @@ class AvailabilityWatch:
 
     def probe(self) -> None:
         """Probe the present islands, and run until the responses are due."""
-        for island in self._islands():
+        for island in filter(_is_vouched, self._islands()):
             self._probe(island)
         self._sim.world.run(self._sim.world.now + TIMEOUT_MS * MS)
+
+    def _check_vouched(self, islands: list[Island]) -> None:
+        """Fail if a node waits for witnesses although it has them."""
+        waiting = [(island, one) for island in islands for one in island.processes if _waits_needlessly(island, one)]
+        self._unvouched = Counter({key: self._unvouched[key] + 1 for key in waiting})
+        for (island, process), looks in self._unvouched.items():
+            if looks > LOOKS_TO_VOUCH and not self._was_held_up(island, self._sim.world.now - looks * LOOK_NS):
+                names = " ".join(one.place for one in island.processes)
+                raise ViolationError("any-hosts-serve", f"{process.place} is unvouched, although it meets {names}")
 
     def _islands(self) -> list[Island]:
         found: list[Island] = []
@@ -140,6 +157,21 @@ class AvailabilityWatch:
         network, processes = self._sim.network, island.processes
         wires = [end for end in network.ends.values() if end.owner in processes and end.far.owner in processes]
         return any(network.troubled_since(end, since_ns) for end in wires)
+
+
+def _is_vouched(island: Island) -> bool:
+    return all(process.node.coordinator.unvouched is None for process in island.processes)
+
+
+def _waits_needlessly(island: Island, process: Process) -> bool:
+    """Whether a node is unvouched among most hosts, or beside a local node that is vouched for, with right clocks."""
+    if process.node.coordinator.unvouched is None:
+        return False
+    if any(one.host.skew_ms or one.offset_ns() > LEAD_SLACK_NS for one in island.processes):
+        return False
+    local = [one for one in island.processes if one.host.region == process.host.region]
+    is_beside_one = any(one.node.coordinator.unvouched is None for one in local)
+    return is_beside_one or are_most_hosts(process.host, {one.id for one in island.processes})
 
 
 def _reached(host: Host) -> set[bytes]:

@@ -52,8 +52,13 @@ class Excuse(Enum):
     LOST_DISK = "An acknowledged write survives as long as one of the W disks that hold it does."
     LOST_TAIL = "A node loses up to its last second."
     UNTOLD_REMOVAL = (
-        "Until such a node reaches a member that knows of its removal, it may serve old values, and acknowledge writes"
-        " that are lost."
+        "Until a removed node is told, it may serve old values and acknowledge writes that are lost, but only with a"
+        " quorum of one, or if others have vouched for it."
+    )
+    RECENT_COPY = (
+        "A copy of a data directory that lacks only its node's last five seconds counts as a disk that has lost those"
+        " writes.",
+        RARE_CASES,
     )
     LOST_REGION = (
         "The loss of a region loses the writes of ordinary keys that had not left it, including deletes.",
@@ -95,7 +100,6 @@ class Excuse(Enum):
         "A key remembers only its last four replaced writes. So when the node reconnects, A reappears as a sibling.",
         RARE_CASES,
     )
-    RESTORED_DIRECTORY = "A restored data directory that goes undetected can bring back a key.", RARE_CASES
     EXPIRED = "No node returns a value after it has expired"
     SHIFTED_EXPIRY = "A few clock faults can still shorten or lengthen a TTL."
     # The change feed and the gateway
@@ -122,7 +126,7 @@ _FOR_LOSS = {
     Cause.DISK: Excuse.LOST_DISK,
     Cause.UNSYNCED: Excuse.LOST_DISK,
     Cause.TAIL: Excuse.LOST_TAIL,
-    Cause.RESTORE: Excuse.RESTORED_DIRECTORY,
+    Cause.RESTORE: Excuse.RECENT_COPY,
 }
 
 # ---- counting
@@ -239,7 +243,7 @@ def _for_any(losses: Iterable[Loss]) -> Excuse | None:
 def for_restored_key(sim: SimulatedCluster, key: bytes, by_ns: int = NEVER) -> Excuse | None:
     """Excuse what relies on synced data, as Paxos and the feed do, if a restore had changed *key* by a time."""
     is_restored = any(restore.at_ns <= by_ns and stored_as(key) in restore.keys for restore in sim.restores)
-    return Excuse.RESTORED_DIRECTORY if is_restored else None
+    return Excuse.RECENT_COPY if is_restored else None
 
 
 def for_unsent_write(sim: SimulatedCluster, write: Write, region: int) -> Excuse | None:
@@ -277,7 +281,8 @@ def for_hiding_response(sim: SimulatedCluster, end: End, in_flight: Iterable[Sen
     """Keep responses from the client at *end* if a removed node, which cannot know better, may serve one by itself.
 
     That node reaches no member, and had never been told when the request was sent. And either the request needs only
-    one host, or another removed node has run since.
+    one host, or the node was vouched for and can count a quorum without members. The check ``serves-only-if-vouched``
+    makes sure that it had witnesses.
     """
     process = end.far.owner
     if not isinstance(process, Process) or not _is_removed(sim, process.host):
@@ -285,11 +290,13 @@ def for_hiding_response(sim: SimulatedCluster, end: End, in_flight: Iterable[Sen
     cluster, members = process.node.cluster, {host.id for host in sim.hosts}
     if any(peer.id in members for peer in cluster.linked_peers()):
         return None
+    is_vouched = process.node.coordinator.unvouched is None
     is_sole_host = any(len({peer.host for peer in holders}) == 1 for holders in cluster.view.holders)
     others = [host for host in sim.every_host if host is not process.host and host.id not in members]
     for request, sent_ns in in_flight:
         has_company = any(host.up or host.stopped_ns >= sent_ns for host in others)
-        if sent_ns <= process.told_ns and (is_sole_host or has_company or _needs_one_host(sim, request)):
+        has_quorum = is_vouched and (is_sole_host or has_company)
+        if sent_ns <= process.told_ns and (has_quorum or _needs_one_host(sim, request)):
             return Excuse.UNTOLD_REMOVAL
     return None
 
@@ -640,7 +647,7 @@ def for_gap(sim: SimulatedCluster, named: list[str], lost: set[str], quorum: int
     others = set(named) - lost
     if len(named) < quorum or not others <= {restore.label for restore in sim.restores}:
         return None
-    return Excuse.RESTORED_DIRECTORY if others else Excuse.LOST_LOGS
+    return Excuse.RECENT_COPY if others else Excuse.LOST_LOGS
 
 
 def for_extra_copy(*, table_is_deleted: bool) -> Excuse | None:

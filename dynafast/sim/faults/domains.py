@@ -7,11 +7,15 @@ from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.failures import a_host, a_while
 from dynafast.sim.faults.operators import enter
 from dynafast.sim.faults.registry import Frequency, assume, fault
+from dynafast.sim.faults.restarts import keep_apart
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.joining import Joiner
+from dynafast.sim.machines.world import MS
 
 RETURNING = 0.4  # share of the domains that come back with their disks
+REPAIRED = 0.5  # share of the others that come back too, after they were replaced
+LOOK_NS = 500 * MS
 AS_A_WHOLE = 0.5  # share of the destroyed hosts that one request replaces with all their workers
 
 
@@ -58,11 +62,25 @@ def _replace(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
         node.counts = False
         sim.forget(node)
     heirs = {node: sim.make_heir(node) for node in nodes}
+    if rng.random() < REPAIRED:
+        _return_when_replaced(sim, rng, nodes)
     if len({node.label for node in nodes}) == 1 and rng.random() < AS_A_WHOLE:
         sim.heal_later(a_while(rng), partial(_replace_host, sim, heirs))
         return
     for node, heir in heirs.items():
         sim.heal_later(a_while(rng), partial(enter, sim, heir, node.name, change=node))
+
+
+def _return_when_replaced(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
+    """Start some destroyed nodes again once they are replaced. At first they reach only each other, and the clients."""
+    if not sim.faulty:
+        return
+    if any(node in sim.changing for node in nodes):
+        sim.world.after(LOOK_NS, _return_when_replaced, sim, rng, nodes)
+        return
+    keep_apart(sim, rng, nodes)
+    for node in nodes:
+        node.start()
 
 
 def _replace_host(sim: SimulatedCluster, heirs: dict[Host, Host]) -> None:

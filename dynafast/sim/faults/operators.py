@@ -7,8 +7,6 @@ from typing import Any
 
 from dynafast._ext.codec import FrameReader, frame
 from dynafast._ext.sim.wires import End
-from dynafast.core.cluster import identity
-from dynafast.core.cluster.entries import Entry
 from dynafast.protocol import Op, meaning
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.faults.budget import Budget
@@ -161,7 +159,7 @@ def _set_weight(sim: SimulatedCluster, host: Host, value: int, at: Host) -> None
     OperatorRequest(sim, at, Op.WEIGHT, [host.name, value], lambda _answer: sim.end_change(host))
 
 
-def _destroy(sim: SimulatedCluster, host: Host) -> Host:
+def destroy(sim: SimulatedCluster, host: Host) -> Host:
     """Kill a machine whose data will be lost, if the budget allows, and begin a change of its membership."""
     assume(Budget(sim).allows_death(host) and sim.begin_change(host))
     Budget(sim).strike(host)
@@ -172,7 +170,7 @@ def _destroy(sim: SimulatedCluster, host: Host) -> Host:
 @fault("operators")
 def remove(sim: SimulatedCluster, rng: Random) -> str:
     """Let a machine die for good, and remove its node. Perhaps the machine comes back later."""
-    host = _destroy(sim, a_host(sim, rng))
+    host = destroy(sim, a_host(sim, rng))
     host.counts, host.doomed = False, True
     back_ns = a_while(rng) if rng.random() < 0.5 else None
 
@@ -205,7 +203,7 @@ def remove(sim: SimulatedCluster, rng: Random) -> str:
 @fault("operators")
 def replace(sim: SimulatedCluster, rng: Random) -> str:
     """Let a machine die for good, and let a new one join in its place."""
-    host = _destroy(sim, a_host(sim, rng))
+    host = destroy(sim, a_host(sim, rng))
     host.counts = False
     sim.forget(host)
     heir = sim.make_host(1, host.zone)
@@ -216,43 +214,9 @@ def replace(sim: SimulatedCluster, rng: Random) -> str:
 @fault("nodes")
 def wipe(sim: SimulatedCluster, rng: Random) -> str:
     """Let a machine lose its disk. It joins again as a new node that replaces the old one."""
-    host = _destroy(sim, a_host(sim, rng))
+    host = destroy(sim, a_host(sim, rng))
     start_over(sim, host, replaced=host.name)
     return host.name
-
-
-@fault("nodes")
-def backup(sim: SimulatedCluster, rng: Random) -> str:
-    """Make a copy of a disk, or put one back.
-
-    A node that starts from an old copy must notice that, if another machine has heard a later entry of it. If the node
-    has told nothing new since the copy was made, the copy counts as a power failure that took its last writes.
-    """
-    host = a_host(sim, rng)
-    kept = host.copy
-    if kept is None or kept[0] != host.id or rng.random() < 0.3:
-        host.copy = host.id, host.disk.copy()
-        return f"of {host.name}"
-    last = next(entry for entry in identity.load_entries(kept[1]) if entry.id == host.id)
-    same = host.disk.boot == kept[1].boot  # the node has not started since the copy was made
-    told = host.node.cluster.own.digest != last.digest  # but has told others something that the copy lacks
-    has_collected = host.node.cluster.replica.epoch != identity.load_epoch(kept[1])
-    assume(not told and not has_collected if same else _is_known_after(sim, host, last))
-    _destroy(sim, host)
-    if same:
-        sim.restore_directory(host, kept[1])
-        sim.end_change(host)
-    else:
-        host.counts = False  # the node notices that its folder is old, and must start over
-    host.disk, host.copy = kept[1], None
-    host.start()
-    return f"put back on {host.name}"
-
-
-def _is_known_after(sim: SimulatedCluster, host: Host, last: Entry) -> bool:
-    """Whether another machine has heard of a later start of a machine's node than *last*, which a copy of it has."""
-    entries = [other.node.cluster.membership.entries.get(host.id) for other in sim.running if other is not host]
-    return any(entry is not None and entry.generation > last.generation for entry in entries)
 
 
 def reconcile_members(sim: SimulatedCluster, strangers: frozenset[str] = frozenset()) -> None:

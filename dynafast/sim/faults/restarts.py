@@ -5,7 +5,8 @@ from functools import partial
 from random import Random
 
 from dynafast.errors import StoreError
-from dynafast.sim.faults.failures import a_host, a_while
+from dynafast.sim.checks.belonging import watch_apart
+from dynafast.sim.faults.failures import a_host, a_while, block
 from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
@@ -36,17 +37,20 @@ def lose_replicas(sim: SimulatedCluster, rng: Random) -> str:
 
 @fault("restarts", Frequency.ONLY_NAMED)
 def restart_apart(sim: SimulatedCluster, rng: Random) -> str:
-    """Restart two replicas of a partition where they reach only each other. They cannot verify their clocks."""
-    apart, away_ns = _replicas(sim, rng)[:2], AWAY_NS + a_while(rng)
-    for one in sim.hosts:
-        for other in sim.hosts:
-            if (one in apart) != (other in apart):
-                sim.network.block(one.name, other.name)
-                sim.heal_later(away_ns, partial(sim.network.unblock, one.name, other.name))
+    """Restart two replicas of a partition where they reach only each other. Mostly nobody can vouch for them."""
+    apart = _replicas(sim, rng)[:2]
     for host in apart:
         host.kill()
         sim.heal_later(MS, partial(sim.restart, host))
+    keep_apart(sim, rng, apart)
     return " ".join(host.name for host in apart)
+
+
+def keep_apart(sim: SimulatedCluster, rng: Random, apart: list[Host]) -> None:
+    """Cut some machines, which are down, off from all others for a while. Check what they serve meanwhile."""
+    outward = [(one.name, other.name) for one in apart for other in sim.every_host if other not in apart]
+    block(sim, rng, outward + [(other, one) for one, other in outward], more_ns=AWAY_NS)
+    watch_apart(sim, apart)
 
 
 @fault("clocks", Frequency.ONLY_NAMED)

@@ -123,11 +123,14 @@ def _delete_while_the_consumer_is_away(cluster: FeedCluster, **options: Any) -> 
 
 @shaped(nodes=4)
 def put_at_an_untold_removed_node(cluster: ScenarioCluster) -> None:
-    """A removed node starts alone, and cannot know of its removal. It must refuse a put that needs two hosts."""
+    """A node is cut off, and cannot know that it is removed. It must refuse a put that needs two hosts."""
     removed, program = cluster.holders(KEY)[0], Program(cluster.sim, "program")
-    cluster.bury(removed, at=cluster.besides(removed)[0], after_s=5)
+    cluster.cut_off([removed])
+    removed.counts = False
+    cluster.wait(5)
+    cluster.operate(cluster.besides(removed)[0], Op.REMOVE, removed.name, False)
+    cluster.sim.forget(removed)
     cluster.kill(*cluster.hosts)
-    cluster.start(removed)
     cluster.wait(5)
     with suppress(DynafastError):
         receipt = program.call(lambda call: call.put(KEY, b"value")).receipt

@@ -1,0 +1,63 @@
+"""The injected bugs with which a node serves although it may not belong, or waits although it does."""
+
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from dynafast.core.cluster import state
+from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.core.membership.milestones import Milestones
+from dynafast.messages import TimeReport
+from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
+from dynafast.storage.interface import Batch
+
+
+def _vouching_at_once(changed: Function, keeper: Timekeeper, partitions: set[int]) -> None:
+    changed(keeper, partitions)
+    keeper._vouch()
+
+
+def _vouching_at_first_report(hear: Function, keeper: Timekeeper, *given: object) -> None:
+    hear(keeper, *given)
+    keeper._vouch()
+
+
+def _without_vouched(report: Function, keeper: Timekeeper, *, to_peer: bool) -> TimeReport:
+    fields: TimeReport = report(keeper, to_peer=to_peer)
+    fields.pop("vouched", None)
+    return fields
+
+
+def _once_synced(milestones: Milestones, response: object, respond: Any) -> None:
+    milestones.runner.after_sync(partial(respond, response, None))
+
+
+def _without_reserve(**given: Any) -> Batch:
+    return replace(Batch(**given), frees_space=False)
+
+
+UNVOUCHED = ("serves-only-if-vouched",)
+BUGS = {
+    "serve-unvouched": Bug(
+        "replaced-nodes-return-together", UNVOUCHED, around(Timekeeper, "changed", _vouching_at_once)
+    ),
+    "any-peer-vouches": Bug(
+        "replaced-nodes-return-together", UNVOUCHED, around(Timekeeper, "hear", _vouching_at_first_report)
+    ),
+    "only-verified-peers-vouch": Bug(
+        "region-vouches-for-a-latecomer", ("any-hosts-serve",), around(Timekeeper, "report", _without_vouched)
+    ),
+    "writes-leave-no-milestone": Bug(
+        "snapshot-before-a-write", ("copy-is-known",), instead(Milestones, "tick", nothing)
+    ),
+    "collect-without-milestone": Bug(
+        "snapshot-before-a-collection",
+        ("no-value-back", "delete-holds", *expecting("the copy is refused")),
+        instead(Milestones, "once_known", _once_synced),
+    ),
+    "milestone-without-reserve": Bug(
+        "snapshot-before-a-collection-on-full-disks",
+        expecting("the tombstone is collected"),
+        instead(state, "Batch", _without_reserve),
+    ),
+}

@@ -1,0 +1,107 @@
+"""Scenarios of nodes that cannot know by themselves whether they still belong: after a restart, and on a snapshot."""
+
+from dynafast.core.cluster.versions import MILESTONE
+from dynafast.protocol import Op
+from dynafast.sim.checks.availability import AvailabilityWatch
+from dynafast.sim.checks.belonging import watch_apart
+from dynafast.sim.faults.operators import told
+from dynafast.sim.faults.snapshots import SnapshotWatch
+from dynafast.sim.machines.disk import Disk
+from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, shaped
+
+STARTED_S = 4  # a node that reaches few peers takes requests by then
+
+
+def replaced_nodes_return_together(cluster: ScenarioCluster) -> None:
+    """Two nodes die, and are removed. They return where they reach only each other, and must serve no quorum."""
+    gone = [cluster.holders(KEY)[0], cluster.others(KEY)[0]]
+    cluster.put(gone[0], KEY, b"token", w=3)
+    cluster.kill(*gone)
+    for host in gone:
+        cluster.bury(host, at=cluster.sim.running[0], after_s=NOTICED_S, accept_loss=True)
+    cluster.part(gone, cluster.hosts)
+    cluster.sim.faulty = True
+    watch_apart(cluster.sim, gone)
+    cluster.start(*gone)
+    cluster.wait(STARTED_S)
+    cluster.sim.faulty = False
+    cluster.kill(*gone)
+
+
+def minority_restarts_and_meets_a_member(cluster: ScenarioCluster) -> None:
+    """A restarted minority serves only quorums of one. One node that has kept running can vouch for it."""
+    one, two, witness = cluster.holders(KEY)
+    cluster.put(one, KEY, b"token", w=3)
+    cluster.kill(*cluster.besides(witness))
+    cluster.part([witness])
+    cluster.start(one, two)
+    cluster.wait(STARTED_S)
+    cluster.expect(told(cluster.ask(one, Op.GET, KEY, None)) == "unavailable", "the minority refuses a get")
+    cluster.expect(cluster.get(one, KEY, r=1).values, "it serves a quorum of one")
+    two.kill()
+    cluster.unite()
+    cluster.wait(STARTED_S)
+    cluster.expect(cluster.get(one, KEY).values, "two hosts serve")
+
+
+@shaped(nodes=10, regions=2, distance_ms=40)
+def region_vouches_for_a_latecomer(cluster: ScenarioCluster) -> None:
+    """A region of five restarts while it is cut off. A host that comes late meets only one that has met most."""
+    witness, late, *others = [host for host in cluster.hosts if host.region == 0]
+    cluster.kill(*cluster.hosts)
+    cluster.start(witness, *others)
+    cluster.wait(STARTED_S)
+    cluster.kill(*others)
+    cluster.start(late)
+    cluster.sim.faulty = True
+    AvailabilityWatch(cluster.sim).watch()
+    cluster.wait(2 * STARTED_S)
+    cluster.sim.faulty = False
+    cluster.put(late, KEY, b"value")
+
+
+def snapshot_before_a_collection(cluster: ScenarioCluster) -> None:
+    """A running node's disk is copied, and a key is deleted and collected. At once the copy returns, and is refused."""
+    _snapshot_before_a_collection(cluster)
+
+
+@shaped(nodes=3)
+def snapshot_before_a_collection_on_full_disks(cluster: ScenarioCluster) -> None:
+    """The same, while the disks take only writes that free space."""
+    _snapshot_before_a_collection(cluster, is_full=True)
+
+
+def _snapshot_before_a_collection(cluster: ScenarioCluster, *, is_full: bool = False) -> None:
+    host = cluster.holders(KEY)[1]
+    seen = cluster.put(host, KEY, b"private", w=3)
+    cluster.as_soon_as(lambda: host.node.cluster.published.version >= MILESTONE, "the node has told of the write")
+    copy = host.disk.copy()
+    cluster.put(host, KEY, None, seen, w=3)
+    for one in cluster.hosts:
+        one.disk.full, one.disk.reserve = is_full, 1 << 20
+    cluster.until(lambda: not any(cluster.stores(one, KEY) for one in cluster.hosts), "the tombstone is collected")
+    cluster.fill_disks()
+    _expect_refusal(cluster, host, copy)
+
+
+def snapshot_before_a_write(cluster: ScenarioCluster) -> None:
+    """A running node's disk is copied, and then it stores a write. A few seconds later, the copy is refused."""
+    host = cluster.holders(KEY)[0]
+    copy = host.disk.copy()
+    host.copy = host.id, copy
+    cluster.sim.faulty = True
+    SnapshotWatch(cluster.sim, host.running, copy).watch()
+    cluster.put(host, KEY, b"order")
+    cluster.wait(8)
+    cluster.sim.faulty = False
+    _expect_refusal(cluster, host, copy)
+
+
+def _expect_refusal(cluster: ScenarioCluster, host: Host, copy: Disk) -> None:
+    cluster.bury(host)
+    host.disk = copy
+    host.start()
+    cluster.wait(STARTED_S)
+    cluster.expect(host.ended == "stale", "the copy is refused")
+    cluster.rejoin(host)
