@@ -97,31 +97,31 @@ def test_atomic_keys_are_exported_and_made_anew(
 ) -> None:
     one, two = clusters
     file = str(tmp_path / name)
+    prefix = f"{name}:"  # an import leaves alone what the other format's has written
     with Client(one) as source, Client(two) as target:
         for number in range(300):
-            source.atomic.put(b"atom:%d" % number, b"%d" % number, ttl=100 if number == 1 else None)
-        source.put(b"atom:plain", b"p", overwrite=True)
-        source.atomic.delete(b"atom:299")
-        target.atomic.put(b"atom:0", b"newer")
-        assert run("export", file, "--prefix", "atom:", "--json", "--at", one).object["keys"] == 300
+            source.atomic.put(f"{prefix}{number}", b"%d" % number, ttl=100 if number == 1 else None)
+        source.put(f"{prefix}plain", b"p", overwrite=True)
+        source.atomic.delete(f"{prefix}299")
+        target.atomic.put(f"{prefix}0", b"newer")
+        assert run("export", file, "--prefix", prefix, "--json", "--at", one).object["keys"] == 300
         counts = run("import", file, "--json", "--at", two).object
         assert (counts["failed"], counts["error"]) == (0, None)
-        assert target.atomic.get(b"atom:0").value == (b"newer")
-        assert target.atomic.get(b"atom:298").value == b"298"
-        assert target.atomic.get(b"atom:1").expires == pytest.approx(source.atomic.get(b"atom:1").expires, abs=2.0)
-        assert target.atomic.increment(b"atom:7") == 8
-        if name.endswith(".dyn"):
-            target.atomic.delete(b"atom:8")
-            assert run("import", file, "--json", "--at", two).object["written"] == 0
-            assert not target.atomic.get(b"atom:8")
+        assert target.atomic.get(f"{prefix}0").value == (b"newer")
+        assert target.atomic.get(f"{prefix}298").value == b"298"
+        assert target.atomic.get(f"{prefix}1").expires == pytest.approx(source.atomic.get(f"{prefix}1").expires, abs=2.0)
+        assert target.atomic.increment(f"{prefix}7") == 8
+        target.atomic.delete(f"{prefix}8")
+        assert run("import", file, "--json", "--at", two).object["written"] == 0
+        assert not target.atomic.get(f"{prefix}8")
         assert run("import", file, "--json", "--as-new", "--at", two).object["written"] == 300
-        assert target.atomic.get(b"atom:7").value == b"7"
-        assert run("count", "--atomic", "--prefix", "atom:", "--at", two).out == b"299\n"
-        assert b"atom:7\n" in run("scan", "--atomic", "--prefix", "atom:", "--at", two).out
-        source.atomic.delete(b"atom:5")
+        assert target.atomic.get(f"{prefix}7").value == b"7"
+        assert run("count", "--atomic", "--prefix", prefix, "--at", two).out == b"299\n"
+        assert f"{prefix}7\n".encode() in run("scan", "--atomic", "--prefix", prefix, "--at", two).out
+        source.atomic.delete(f"{prefix}5")
         own = run("import", file, "--json", "--at", one).object
         assert (own["written"], own["deleted"]) == (0, 1)
-        assert not source.atomic.get(b"atom:5")
+        assert not source.atomic.get(f"{prefix}5")
 
 
 def test_an_interrupted_export_is_continued(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:

@@ -135,7 +135,7 @@ def test_status_config_tells_where_each_setting_came_from(cluster: Cluster) -> N
     ("options", "status", "named"),
     [
         (["--weight", "0"], 2, "weight must be an integer in 1..10000, got 0 (from --weight)"),
-        (["--listen", "nowhere"], 2, "listen must be HOST:PORT"),
+        (["--advertise", "nowhere"], 2, "advertise must be HOST:PORT"),
         (["--w", "4"], 2, "w must be in 1..3 (replicas), got 4"),
         (["--config", "/no/such/file.toml"], 2, "config file /no/such/file.toml cannot be read"),
     ],

@@ -51,7 +51,7 @@ def test_the_image_s_command_serves_and_its_health_check_tells_so(tmp_path: Path
     settings |= {"DYNAFAST_DATA": str(tmp_path / "data"), "DYNAFAST_LISTEN": address, "DYNAFAST_AT": address}
     settings["DYNAFAST_JOIN"] = settings["DYNAFAST_JOIN"].replace("127.0.0.1:7411", address)
     if keys:
-        settings["DYNAFAST_KEYS"] = str(Authority.create(tmp_path / "keys").node("n1"))
+        settings["DYNAFAST_CERTS"] = str(Authority.create(tmp_path / "keys").node("n1"))
     check = json.loads(instruction("HEALTHCHECK").partition(" CMD ")[2])
     variables = environment(settings)
     variables["PATH"] = f"{Path(sys.executable).parent}:{variables['PATH']}"
