@@ -121,8 +121,8 @@ def test_json_lines_that_have_skipped_keys_fail(cluster, db, tmp_path, monkeypat
             raise UnavailableError("no quorum", {"partition": 0})
         return scan(call, prefix, cursor, *given, **options)
 
-    def without_pages(*_given):
-        yield from ()
+    def without_pages(*_given, **_options):
+        raise UnavailableError("no quorum")
 
     file = tmp_path / "all.jsonl"
     create(db, "gaps", ITEMS[:1])
