@@ -3,7 +3,6 @@
 May not: touch a socket, a clock or a random source other than those of the core; wait.
 """
 
-from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 
@@ -11,6 +10,7 @@ from dynafast._ext.client.arguments cimport as_key, as_seconds, as_value, check_
 from dynafast._ext.client.core cimport check_timeout
 from dynafast._ext.client.exchange cimport Batch
 from dynafast._ext.client.messages cimport CHANGE, GET, ID_SIZE, PUT, Done, Request
+from dynafast._ext.keys cimport item_key
 
 __all__ = ["Caller"]
 

@@ -19,7 +19,8 @@ from dynafast.cli.data import quorum_options
 from dynafast.cli.durations import Duration
 from dynafast.cli.main import Exit
 from dynafast.cli.options import connection_options, json_option, open_client
-from dynafast.cli.output import Draw, note, print_json, print_table, print_text, progress_bar
+from dynafast.cli.output import note, print_json, print_table, print_text
+from dynafast.cli.progress import Draw, progress_bar
 from dynafast.errors import ConfigError
 from dynafast.load import page
 from dynafast.load.benchmark import Benchmark, check_platform

@@ -14,7 +14,8 @@ from dynafast.cli.durations import Duration
 from dynafast.cli.http import needing
 from dynafast.cli.import_report import print_import
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
-from dynafast.cli.output import reporting, warn
+from dynafast.cli.output import warn
+from dynafast.cli.progress import reporting
 from dynafast.copies.backups.directory import restore_advice
 from dynafast.copies.driver import run
 from dynafast.copies.formats import s3, typed

@@ -99,7 +99,7 @@ def _entry_fields(client: Client, entry: Entry) -> dict[str, Any]:
 def _found_fields(found: GetResult | AtomicValue) -> dict[str, Any]:
     """Return the values of a read in JSON: as text, or in base64 if they are not UTF-8."""
     if isinstance(found, GetResult):
-        return value_fields(found)
+        return value_fields(found.versions)
     # The version is a string, since jq and JavaScript would round it.
     fields = named("value", found.value or b"") | {"version": str(found.version)}
     if found.expires is not None:

@@ -4,11 +4,8 @@ import json
 import re
 import sys
 import textwrap
-import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
-from datetime import timedelta
-from typing import TYPE_CHECKING, BinaryIO, cast
+from collections.abc import Iterator, Sequence
+from typing import BinaryIO, cast
 
 import click
 
@@ -17,17 +14,12 @@ from dynafast.terminal import EscapingStream, EscapingWriter, unescaped
 from dynafast.wording import count_text as count_text
 from dynafast.wording import key_text
 
-if TYPE_CHECKING:
-    from dynafast.copies.pipeline import OnProgress, Progress
-
 JSON = "dynafast.json"  # key in the `meta` of click's context: whether the command was given --json
 SHOWN_MAX = 20  # numbers of a long list that are printed
-LINE_S = 10.0  # between two lines of progress, where there is no terminal
 GAP = ".."  # marks the place where a text was shortened
 COLUMN_GAP = "  "
 TEXT_MIN = 8  # characters to which a table shortens a text at most, however narrow the terminal is
 
-Draw = Callable[[str, float | None], None]
 _BEFORE_COMMAND = re.compile(r"(?<=:) (?=dynafast [a-z])")
 _NUMBER = re.compile(r"-|~?\d+(\.\d+)?( [kMGT]?B|[kMG%])?")
 
@@ -149,51 +141,3 @@ def table_lines(header: Sequence[str], rows: Sequence[Sequence[object]], *, whol
             for text, width, right in zip(texts, widths, numeric, strict=True)
         ]
         yield COLUMN_GAP.join(padded).rstrip()
-
-
-@contextmanager
-def reporting() -> Iterator["OnProgress"]:
-    """Yield the function that shows progress on stderr: on a terminal as a bar, else in a line every 10 seconds.
-
-    A step begins at the last report of the one before. A part of 1 ends it.
-    """
-    step: str | None = None
-    draw: Draw | None = None
-    began = reported = shown = time.monotonic()
-
-    def report(done: "Progress") -> None:
-        nonlocal step, began, reported, shown, draw
-        now = time.monotonic()
-        if done.step != step or done.part == 1:
-            bar.close()
-            step, began, draw = None if done.part == 1 else done.step, reported, None
-        reported = now
-        if step is None:
-            return
-        text = f"{count_text(done.keys, 'key')}, {done.keys / max(now - began, 1e-9):,.0f}/s"
-        if done.part:
-            text += f", {timedelta(seconds=round(min(1e9, (now - began) * (1 - done.part) / done.part)))} left"
-        if sys.stderr.isatty():
-            draw = draw or bar.enter_context(progress_bar(step))
-            draw(text, done.part)
-        elif now - shown >= LINE_S:
-            shown = now
-            click.echo(f"{step}: {text}", err=True)
-
-    with ExitStack() as bar:
-        yield report
-
-
-@contextmanager
-def progress_bar(step: str) -> Iterator[Draw]:
-    """Show a bar on stderr. Yield the function that sets its text, and its part from 0 to 1."""
-    from rich import console, progress  # here: few commands run long enough, and on a terminal
-
-    columns = progress.TextColumn(step), progress.BarColumn(), progress.TextColumn("{task.description}")
-    terminal = console.Console(file=unescaped(sys.stderr))
-    # If rich took over the standard streams, it would pass their control characters on.
-    with progress.Progress(
-        *columns, console=terminal, transient=True, redirect_stdout=False, redirect_stderr=False
-    ) as bars:
-        task = bars.add_task("", total=None)
-        yield lambda text, part: bars.update(task, description=text, completed=part, total=None if part is None else 1)

@@ -8,7 +8,8 @@ import click
 from dynafast import DynafastError
 from dynafast.cli.collector import rare_collections
 from dynafast.cli.options import open_client
-from dynafast.cli.output import JSON, count_text, print_json, print_text, reporting, warn
+from dynafast.cli.output import JSON, count_text, print_json, print_text, warn
+from dynafast.cli.progress import reporting
 from dynafast.copies.driver import run
 from dynafast.copies.pipeline import Meter
 from dynafast.copies.redis.importing import RedisImport

@@ -11,7 +11,8 @@ from dynafast._ext.clock import to_seconds
 from dynafast.cli.addresses import nodes_option
 from dynafast.cli.http import needing
 from dynafast.cli.options import cluster_nodes, node_options, open_client, rate_option, renewable_token, secrets
-from dynafast.cli.output import LINE_S, count_text, note, print_text, reporting, warn
+from dynafast.cli.output import count_text, note, print_text, warn
+from dynafast.cli.progress import LINE_S, reporting
 from dynafast.cli.region_notice import telling_of_regions
 from dynafast.client.calls import Call
 from dynafast.client.secure import SCHEME, Token

@@ -8,7 +8,8 @@ import click
 
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import print_json, print_table, print_text, reporting
+from dynafast.cli.output import print_json, print_table, print_text
+from dynafast.cli.progress import reporting
 from dynafast.client.usage import Survey
 from dynafast.copies.pipeline import Progress
 from dynafast.wording import count_text, size_text

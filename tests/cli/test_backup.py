@@ -109,7 +109,9 @@ def test_atomic_keys_are_exported_and_made_anew(
         assert (counts["failed"], counts["error"]) == (0, None)
         assert target.atomic.get(f"{prefix}0").value == (b"newer")
         assert target.atomic.get(f"{prefix}298").value == b"298"
-        assert target.atomic.get(f"{prefix}1").expires == pytest.approx(source.atomic.get(f"{prefix}1").expires, abs=2.0)
+        assert target.atomic.get(f"{prefix}1").expires == pytest.approx(
+            source.atomic.get(f"{prefix}1").expires, abs=2.0
+        )
         assert target.atomic.increment(f"{prefix}7") == 8
         target.atomic.delete(f"{prefix}8")
         assert run("import", file, "--json", "--at", two).object["written"] == 0

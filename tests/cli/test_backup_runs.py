@@ -9,7 +9,7 @@ import pytest
 
 import dynafast
 from dynafast import BackupError
-from dynafast.cli import output
+from dynafast.cli import progress
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.backups import bucket
 from dynafast.copies.backups.locations import backups_at
@@ -75,8 +75,8 @@ def test_a_bucket_does_what_a_directory_does(run, client, at, url):
 
 
 def test_an_interrupted_upload_leaves_no_backup_and_the_next_run_frees_its_parts(run, client, s3, url, monkeypatch):
-    def interrupt(progress):
-        if progress.keys == 12:
+    def interrupt(done):
+        if done.keys == 12:
             assert uploads(s3, url) == 1
             raise KeyboardInterrupt
 
@@ -181,8 +181,8 @@ def test_runs_succeed_while_different_nodes_are_down(tmp_path):
 
 
 def test_progress_has_the_rate_and_the_time_left_of_each_step(monkeypatch, capsys):
-    monkeypatch.setattr(output, "time", SimpleNamespace(monotonic=iter([0, 10, 15, 35]).__next__))
-    with output.reporting() as report:
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=iter([0, 10, 15, 35]).__next__))
+    with progress.reporting() as report:
         for one in ("verify", 5000, 0.1), ("verify", 7500, 0.2), ("merge", 100, None):
             report(dynafast.Progress(*one))
     assert capsys.readouterr().err == "verify: 5,000 keys, 500/s, 0:01:30 left\nmerge: 100 keys, 5/s\n"

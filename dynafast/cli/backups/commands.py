@@ -12,7 +12,8 @@ from dynafast.cli.backups.options import backups_in, directory_argument
 from dynafast.cli.import_report import print_result
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
-from dynafast.cli.output import JSON, count_text, print_json, print_table, reporting, warn
+from dynafast.cli.output import JSON, count_text, print_json, print_table, warn
+from dynafast.cli.progress import reporting
 from dynafast.client.secure import Token
 from dynafast.config import check_duration, duration_s
 from dynafast.copies.api import covered_prefix

@@ -11,7 +11,8 @@ from dynafast.cli.import_report import print_result, raise_first, table_fields, 
 from dynafast.cli.importing import TABLE_PACKAGES, check_table_name
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
-from dynafast.cli.output import count_text, reporting, warn
+from dynafast.cli.output import count_text, warn
+from dynafast.cli.progress import reporting
 from dynafast.copies.backups import restoring
 from dynafast.copies.backups.saving import TIMEOUT_S
 from dynafast.copies.driver import run

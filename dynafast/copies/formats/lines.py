@@ -146,7 +146,7 @@ def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
         fields = named("item_of", names[0]) | named("item", names[1])
         if key.startswith(ATOMIC_PREFIX):
             fields["atomic"] = True
-    return fields | value_fields(row) | ({"fence": row.fence} if row.fence else {}) | {"cluster": cluster}
+    return fields | value_fields(row.versions) | ({"fence": row.fence} if row.fence else {}) | {"cluster": cluster}
 
 
 def as_item(row: TextRow, field: str) -> TextRow:

@@ -1,13 +1,11 @@
 """Keys and values as the fields of a JSON object, as an export and ``dynafast items`` write them."""
 
 import base64
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable
+from typing import Any
 
 from dynafast._ext.clock import to_seconds
-from dynafast.client.results import GetResult
-
-if TYPE_CHECKING:
-    from dynafast.copies.archive import Row
+from dynafast.client.results import Version
 
 
 def named(name: str, data: bytes) -> dict[str, Any]:
@@ -18,10 +16,10 @@ def named(name: str, data: bytes) -> dict[str, Any]:
         return {f"{name}_b64": base64.b64encode(data).decode()}
 
 
-def value_fields(found: "GetResult | Row") -> dict[str, Any]:
+def value_fields(versions: Iterable[Version]) -> dict[str, Any]:
     """Return the fields for the value of a key, or for its several values."""
     values = []
-    for version in found.versions:
+    for version in versions:
         value = named("value", version.value)
         if version.end:
             value["expires"] = to_seconds(version.end)
