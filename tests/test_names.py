@@ -24,7 +24,7 @@ RETIRED = [
     (r"rooms?", "layer, budget, free space", 137),
     (r"withdr[ae]wn?s?", "revoke", 50),
     (r"fencing numbers?", "fencing token", 1),
-    (r"stor(y|ies)", "scenario", 175),
+    (r"stor(y|ies)", "scenario", 174),
     (r"broken rules?", "injected bug", 4),
     (r"live page", "dashboard", 2),
     (r"c[ao]mes? to rest", "converge", 12),
