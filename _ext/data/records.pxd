@@ -39,7 +39,7 @@ cdef class Records:
     cdef readonly set corrupt_keys  # object keys whose record cannot be read
     cdef readonly set corrupt_partitions    # partitions of which a range cannot be read
     cdef public uint64_t records_read   # by background tasks, since the start
-    cdef readonly uint64_t expired      # how many ordinary records have lost their expired values, to the sweep or to GC
+    cdef readonly uint64_t expired      # how many ordinary records have lost their expired values
     cdef readonly uint64_t outdated     # how often a value with a TTL was replaced, by a write or by its marker
     cdef public bint shared         # other nodes have replicas of these records, and ask for them by digest
     cdef readonly uint64_t boot     # id of this start, as in `Local`
