@@ -29,7 +29,7 @@ RESULTS = ROOT / "bench" / "results"
 PAGES = (
     ROOT / "README.md",
     ROOT / "docs/reference/benchmarks.md",
-    ROOT / "docs/operations/sizing.md",
+    ROOT / "docs/reference/membership.md",
     ROOT / "docs/internals/benchmarking.md",
     ROOT / "docs/internals/paper.md",
 )

@@ -12,7 +12,7 @@ from dynafast import AsyncClient, Client
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.link import Ticket
 from dynafast._ext.client.messages import Request
-from dynafast.client import aio
+from dynafast.client import transports
 from dynafast.demo.cluster import members_of
 from dynafast.errors import RefusedError
 from dynafast.protocol import Op
@@ -122,7 +122,7 @@ def test_node_of_weight_2_among_8_gets_twice_the_requests(tmp_path: Path, monkey
                 asked[address] = asked.get(address, 0) + 1
             return super().send(address, request, deadline, owner)
 
-    monkeypatch.setattr(aio, "Core", CountingCore)
+    monkeypatch.setattr(transports, "Core", CountingCore)
 
     async def load(addresses: list[str]) -> None:
         async with AsyncClient(addresses, timeout=30.0) as client, trio.open_nursery() as nursery:
