@@ -23,10 +23,10 @@ VALUE = bytes(20_000)
 RESERVE_BYTES = len(VALUE) // 2
 
 
-def _plant(cluster: ScenarioCluster, *, age_s: int = 10, hosts: list[Host] | None = None) -> int:
+def _plant(cluster: ScenarioCluster, *, age_s: int = 10, hosts: list[Host] | None = None, fence: int = 1) -> int:
     """Give the replicas a value that expired *age_s* ago, and return its ballot. The sweep lags by six seconds."""
     promise = _ballot(cluster, -age_s - 1)
-    record = accepted_record(Register(VALUE, end=promise + from_ms(1000), version=promise, fence=1), promise + 1)
+    record = accepted_record(Register(VALUE, end=promise + from_ms(1000), version=promise, fence=fence), promise + 1)
     for host in hosts or cluster.holders(KEY):
         host.node.cluster.replica.merge(OBJECT_KEY, record)
     return promise + 1
@@ -173,7 +173,8 @@ def expiry_on_full_disks(cluster: ScenarioCluster) -> None:
 @shaped(nodes=4)
 def leader_lost_after_lean_promises(cluster: ScenarioCluster) -> None:
     """All seats have dropped a value with their promise. Its leader may yet send a renewal, so GC must not take it."""
-    holders, state, ballot = cluster.holders(KEY), _plant(cluster, age_s=1), _ballot(cluster, 0)
+    # With a fencing token, GC would leave the record alone in any case.
+    holders, state, ballot = cluster.holders(KEY), _plant(cluster, age_s=1, fence=0), _ballot(cluster, 0)
     _fill(*holders)
     for host in holders:
         _ask_promise(cluster, host, ballot, state)
