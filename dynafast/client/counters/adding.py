@@ -12,7 +12,14 @@ from dynafast.client.counters.layout import CounterWindow, Lane, encode
 from dynafast.client.counters.memory import Memory, memory_of
 from dynafast.client.counters.requests import CounterSteps, Options, left_s, put, subcall
 from dynafast.client.results import PutResult
-from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError, RefusedError, WriteUncertainError
+from dynafast.errors import (
+    DynafastError,
+    OverloadedError,
+    PeerProtocolError,
+    RefusedError,
+    UnavailableError,
+    WriteUncertainError,
+)
 
 UNCONFIRMED = "outcome unknown: the increment counts at most once, so adding it again may count it twice"
 IDLE_READ_S = 0.25  # the longest wait for the read of an idle lane, after which the client opens a new one
@@ -117,6 +124,8 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
     except (WriteUncertainError, PeerProtocolError):
         raise
     except DynafastError as error:
+        if isinstance(error, UnavailableError) and "cut_off" in error.details and before is None:
+            _refuse_waiting(memory, key, error)
         if before is None:  # the refusal of a retry says nothing about the first attempt
             batch.outcome = WriteUncertainError(f"{UNCONFIRMED}: {error}")
             raise batch.outcome from error
@@ -133,6 +142,14 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
     if before is not None and written.context is not None:  # without a context, the next put would add a sibling
         memory.lanes.keep(key, lane._replace(context=written.context))
     batch.outcome = written
+
+
+def _refuse_waiting(memory: Memory, key: bytes, error: UnavailableError) -> None:
+    """Rule 2: if a split leaves even a second try without a quorum, the increments behind it need not wait for one."""
+    waiting: Increments | None = memory.batches.get(key)
+    if waiting is not None and waiting.is_open:
+        waiting.is_open = False
+        waiting.outcome = error
 
 
 def _put_first(call: Call, window: CounterWindow, lane: Lane, options: Options) -> CounterSteps[PutResult]:
