@@ -45,7 +45,7 @@ BUGS = {
         instead(Timekeeper, "_awaits_peers", lambda _: False),
     ),
     "region-votes-after-suspend": Bug(
-        "only-host-of-a-region-is-suspended",
+        "region-is-suspended",
         (*TOO_FAR_AHEAD, *expecting("the cluster's time")),
         instead(Timekeeper, "_may_lack_downtime", lambda keeper: not keeper.cluster.clock.verified),
     ),

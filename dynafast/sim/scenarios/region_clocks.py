@@ -97,17 +97,22 @@ def region_restarts_a_year_ahead(cluster: ScenarioCluster) -> None:
     _recover(cluster)
 
 
-@shaped(nodes=3, regions=2, distance_ms=40)
-def only_host_of_a_region_is_suspended(cluster: ScenarioCluster) -> None:
-    """Its system clock is wrong when it wakes up. It has lost no time, so it waits for the east to verify it."""
-    [host] = _in(cluster, WEST)
-    cluster.put(host, KEY, b"ada", ttl=HOUR_MS, w=6)
-    host.running.pause()
-    host.set_clock(YEAR_MS)
+@two_regions
+def region_is_suspended(cluster: ScenarioCluster) -> None:
+    """The west's clocks are wrong when it wakes up. It has lost no time, so it waits for the east to verify it."""
+    west = _in(cluster, WEST)
+    cluster.put(west[0], KEY, b"ada", ttl=HOUR_MS, w=6)
+    cluster.part(west)
+    for host in west:
+        host.running.pause()
+        host.set_clock(YEAR_MS)
     cluster.wait(90)
-    host.running.resume()
-    cluster.wait(5)
-    cluster.expect(_lead_ms(cluster, host) < 2000, "the west has the cluster's time")
+    for host in west:
+        host.running.resume()
+    cluster.wait(10)
+    cluster.expect(all(_lead_ms(cluster, host) < 2000 for host in west), "the west has the cluster's time")
+    cluster.unite()
+    cluster.wait(10)
     _recover(cluster)
 
 
