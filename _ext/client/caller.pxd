@@ -7,6 +7,7 @@ from dynafast._ext.client.messages cimport Request
 
 cdef class Caller:
     cdef readonly Core _core
+    cdef double _called_at
     cdef readonly double _deadline
     cdef readonly object _owner
     cdef readonly object _resolver

@@ -31,12 +31,14 @@ cdef class Caller:
         self._core = core
         self._owner = owner
         self._resolver = resolver
-        self._deadline = core.now() + core.timeout_s
+        self._called_at = core.now()
+        self._deadline = self._called_at + core.timeout_s
 
     def _limit(self, timeout):
         """Limit this call, retries included, to *timeout* seconds; None: to the timeout of the client."""
         if timeout is not None:
-            self._deadline = self._core.now() + check_timeout(as_seconds(timeout))
+            self._called_at = self._core.now()
+            self._deadline = self._called_at + check_timeout(as_seconds(timeout))
 
     cpdef Exchange _reading(self, type result, key, dict options):
         """Begin to read a key. *result* is the type of the result."""
@@ -95,7 +97,8 @@ cdef class Caller:
         request.options = {}
         request.timed = True
         request.result = Done
-        exchange.request.preferred = request
+        if not exchange.request.settles:
+            exchange.request.preferred = request
         return exchange
 
     def reading_range(self, bytes key not None, dict options not None):
@@ -111,6 +114,7 @@ cdef class Caller:
     cdef Exchange exchange(self, Request request, key):
         cdef Exchange exchange = Exchange.__new__(Exchange)
         exchange.take(self._core, request, key if type(key) is bytes else bytes(key))   # a subclass is as good
+        exchange.called_at = self._called_at
         exchange.deadline = self._deadline
         exchange.owner = self._owner
         return exchange

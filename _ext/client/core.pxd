@@ -41,6 +41,7 @@ cdef class Core:
     cdef double heard_at            # when it came, on this client's clock
     cdef dict far                   # address -> since when that node alone has told times from the far future
     cdef dict turns                 # key -> its updates in order; the first one is under way
+    cdef dict unsettled             # atomic key -> when a change of it was given up, the oldest first; or None
     cdef dict links                 # address -> Link
     cdef readonly list pending      # effects for the shell
     cdef bint ring_stale
@@ -95,3 +96,4 @@ cdef double quiet_s(Link link) noexcept
 cdef void note_latency(Link link, double took_s) noexcept
 cdef double listen(Core core, Link link, bytes key, double asked_at, double now) except? -1
 cpdef double check_timeout(double timeout_s) except -1
+cdef int leave(Core core, Link link, str reason) except -1

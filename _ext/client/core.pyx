@@ -566,7 +566,7 @@ cdef class Core:
         elif link.is_uploading():
             link.pinged_at = now        # the PING is still behind a large request
         else:
-            self.lost(link, f"silent for {now - link.heard_at:.1f} s")
+            leave(self, link, f"silent for {now - link.heard_at:.1f} s")
         return 0
 
     def not_handed(self, Ticket ticket):

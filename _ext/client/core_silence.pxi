@@ -114,3 +114,15 @@ cdef bint _ask_witness_for_ring(Core core, Link link) except -1:
     core.ring_asked_at = now
     core.ring_ticket = core.send(witness.link.address, Request(Op.RING, (None,)), now + RING_TIMEOUT_S, None)
     return True
+
+
+cdef int leave(Core core, Link link, str reason) except -1:
+    """Give up the requests on a silent connection, and close it.
+
+    It stays open if it has an update, and the node's peers have taken over. If another update wins there, only this
+    node can tell whether it has taken the first one.
+    """
+    if link.has_update(core.now()) and core.is_deserted(link.address):
+        return core.settle(link.abandon(NotReachedError(f"{link.address}: {reason}")), None)
+    core.lost(link, reason)
+    return 0

@@ -103,6 +103,11 @@ cdef class Exchange(Steps):
     cdef str address                # of the node that is asked
     cdef object failure             # of the last try
     cdef object unknown             # the failure of the first try whose outcome is unknown
+    cdef int unknown_count          # of the tries whose outcome is unknown
+    cdef Ticket sequel              # on which the response to one of them may still come, or None
+    cdef object verdict             # the `WriteUncertainError` to raise at the deadline, or None
+    cdef double called_at           # when its call began
+    cdef bint is_patient            # it outlasts a lack of its quorum
     cdef double unavailable_since   # since when nodes have lacked the quorum; 0: they have not
     cdef public bint has_second_try
     cdef public bint is_second_try
@@ -111,6 +116,8 @@ cdef class Exchange(Steps):
     cdef Degradation degradation    # once a node has refused a request that may degrade
 
     cdef int take(self, Core core, Request request, bytes key) except -1
+    cdef bint take_steps(self) except -1
+    cdef int await_first_attempt(self) except -1
     cdef bint is_due(self, double now) except -1
     cdef bint may_ask(self) except -1
     cdef int pause(self) except -1

@@ -5,9 +5,11 @@ asked. The outcome is unknown after ``timeout`` and ``uncertain``, and when a co
 the request was handed over. Then a write is sent again, marked as a repeat, until its time is over. The nodes recognise
 the write by its write id, and it takes effect once (docs/reference/protocol.md, section 9).
 
-No request waits for the other side of a split that the nodes have noticed. It leaves a node that is silent and that its
-peers suspect. And it ends once the nodes within reach have lacked its quorum for `QUORUM_WAIT_S`, even as uncertain.
-That limit applies only while they report members that are cut off. So a retry outlasts a restart, or a full disk.
+A request leaves a node that is silent and that its peers suspect. If no node has its quorum, it keeps trying until its
+time is over, unless it has done nothing, and the nodes had noticed the failure before its call began.
+
+No node applies a change of an atomic key after its deadline. The client reports an unknown outcome only then, and its
+next request about that key *settles* the change: whatever has not taken effect by then never will.
 
 An `Exchange` has three parts: a `Choice` picks the nodes, a `Race` hedges the request, and a `Degradation` lowers the
 quorums that no node can reach.
@@ -34,7 +36,7 @@ from cpython.ref cimport Py_DECREF
 
 cimport cython
 
-from dynafast._ext.client.core cimport listen, note_latency, quiet_s
+from dynafast._ext.client.core cimport leave, listen, note_latency, quiet_s
 from dynafast._ext.client.hedging cimport OVERDRAFT
 from dynafast._ext.client.link cimport OPEN, Ticket
 from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Response, Done, Receipted, Written
@@ -44,12 +46,13 @@ cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1
 
 UNREACHED_ROUNDS = 4  # how often all nodes are tried when none can be reached
-UNAVAILABLE_ROUNDS = 4  # and when they lack a quorum: while a seat changes hands, no node serves it for a moment
+UNAVAILABLE_ROUNDS = 4  # and when they lack a quorum, unless the request is patient
 PAUSES_S = Backoff(0.05, 0.5)  # between two rounds
 RESTS_S = Backoff(0.1, 1.0)  # after each refusal as `overloaded` that the budget does not cover
 
-# A retry may be the only way to learn an outcome, so it uses all of this time. Other requests have few rounds.
+# The put of a counter waits only so long for its quorum, because other increments wait behind it.
 QUORUM_WAIT_S = 1.0
+UNSETTLED_MAX = 4096  # atomic keys with a change whose outcome is unknown
 
 # A long poll may be quiet for so long before its node gets a PING. So may a new connection to a distant node.
 cdef double LONG_QUIET_S = 0.5
@@ -134,8 +137,8 @@ cdef class Exchange(Steps):
 
     Attributes:
         has_second_try: if the outcome stays unknown, the caller sends a new write, which needs fewer replicas than a
-            retry. So `QUORUM_WAIT_S` applies even without a split.
-        is_second_try: this is such a new write. It waits for its quorum as a retry does, but half as long in a split.
+            retry. So this one waits for its quorum only for `QUORUM_WAIT_S`.
+        is_second_try: this is such a new write. It waits as a retry does, but in a split only for half of that time.
 
     Raises:
         WriteUncertainError: the request changes something, and its outcome is unknown.
@@ -152,11 +155,14 @@ cdef class Exchange(Steps):
         self.owner = owner
         self.effect = effect
         self.sloppy_range = sloppy_range
+        self.called_at = core.now()
 
     cdef int take(self, Core core, Request request, bytes key) except -1:
         self.core, self.request, self.key = core, request, key
         self.choice = Choice.__new__(Choice)
         self.choice.core, self.choice.request, self.choice.key = core, request, key
+        if core.unsettled and request.op == CHANGE:
+            request.settles = key in core.unsettled
         if request.options and "degrade" in request.options:
             request.options = dict(request.options)     # the requests of a batch share their options
             self.may_degrade = request.options.pop("degrade")
@@ -165,6 +171,21 @@ cdef class Exchange(Steps):
     cdef bint proceed(self) except -1:
         if self.response is not None:   # it has waited for its rank
             return True
+        if self.verdict is None:
+            try:
+                return self.take_steps()
+            except WriteUncertainError as error:
+                if self.request.op != CHANGE:
+                    raise
+                self.verdict = error
+                self.until = self.deadline
+                self.ticket = None
+        if self.core.now() < self.deadline and not self.core.closed:
+            return False
+        _note_unsettled(self)
+        raise self.verdict
+
+    cdef bint take_steps(self) except -1:
         if self.is_resting:
             self.is_resting = False
         elif self.address is None and self.probe is None:
@@ -185,6 +206,8 @@ cdef class Exchange(Steps):
                 continue
             if self.judge():
                 return not (self.request.rank and _awaits_rank(self))
+            if self.ticket is self.sequel:
+                continue
             self.address = None
             if self.core.now() >= self.deadline:
                 raise _outcome(self, self.failure)
@@ -232,6 +255,8 @@ cdef class Exchange(Steps):
         cdef double pause_s = self.pause_s()
         if pause_s < 0:
             raise _outcome(self, self.failure or NotReachedError("the client is closed"))
+        if self.unknown is not None and self.choice.is_update():
+            _pass_turn(self)
         self.until = self.core.now() + pause_s
         self.ticket = None
         return 0
@@ -323,7 +348,7 @@ cdef class Exchange(Steps):
         if last.is_settled() or (last.link.state != OPEN and now - last.link.since < LONG_QUIET_S):
             return 0
         if self.core.is_deserted(last.link.address):
-            self.core.lost(last.link, "it is silent, and the other nodes cannot reach it")
+            leave(self.core, last.link, "it is silent, and the other nodes cannot reach it")
         return 0
 
     cdef int hedge_silent(self) except -1:
@@ -364,6 +389,7 @@ cdef class Exchange(Steps):
             self.core.refused(address, ticket.response)
         if not (self.effect and is_unknown(ticket)):
             return False
+        self.sequel = ticket.sequel
         self.failure = ticket.response or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
         self.lose_track()
         return True
@@ -387,6 +413,7 @@ cdef class Exchange(Steps):
         cdef Ticket ticket = self.ticket
         cdef double took_s = ticket.link.heard_at - self.asked_at
         ticket.link.recall(ticket)
+        self.sequel = None if ticket.is_sequel else ticket.sequel or self.sequel
         if self.has_stray_hedge and not holds_for_all_copies(self.request, ticket.response):
             return False                # only a further retry can tell the outcome
         if ticket.response is not None:
@@ -399,6 +426,8 @@ cdef class Exchange(Steps):
                     note_latency(ticket.link, took_s)
                 if took_s > LATE_S and self.key is not None:
                     self.core.doubt(self.address, ticket.link.heard_at)
+                if self.request.settles:
+                    _note_settled(self)
                 self.response = ticket.response
                 (<Response>self.response).degraded = self.degradation is not None and self.degradation.lowered
                 return True
@@ -423,16 +452,21 @@ cdef class Exchange(Steps):
         self.failure = error
         if self.effect and said.unknown:
             self.lose_track()
+            if self.request.op == CHANGE and is_uint(error.details.get("time")):    # a retry is valid by that time
+                self.core.hear(error.details["time"], self.address)
         elif error.code in ("late", "future-time") and self.unknown is None and self.send_again(error):
             self.choice.tried.remove(self.address)
         elif error.code == "unauthenticated" and self.core.renew(self.address):
             self.choice.tried.remove(self.address)
+        elif error.code == "conflict" and self.sequel is not None and self.unknown_count == 1:
+            return self.await_first_attempt()
         elif said.then is Next.GIVE_UP:
             raise error if is_listed_refusal(self.request, error) else _outcome(self, error)
         if said.then is Next.WAIT:
             self.unavailable_since = 0
-        elif is_unavailable(error) and not self.unavailable_since:
-            self.unavailable_since = self.core.now()
+        elif is_unavailable(error):
+            self.unavailable_since = self.unavailable_since or self.core.now()
+            self.is_patient |= _may_pass(self, error)
         self.choice.refusals += 1
         self.core.refused(self.address, error)
         if self.may_degrade:
@@ -440,8 +474,24 @@ cdef class Exchange(Steps):
             self.degradation.note(self.address, error)
         return 0
 
+    cdef int await_first_attempt(self) except -1:
+        """Wait for the silent node that has the only copy of an update which may have taken effect.
+
+        The other replicas have another update, and no trace of this one. So no retry can succeed. But that node may have
+        taken the first attempt before it fell silent, and starting again could then apply the update twice.
+        """
+        self.ticket = self.sequel
+        self.sequel.owner = self.owner
+        self.address = self.sequel.link.address
+        self.choice.tried.append(self.address)
+        self.choice.hedged = [self.address]
+        self.unknown, self.unknown_count = None, 0
+        self.listen_at = self.look_at = _FOREVER
+        return _pass_turn(self)
+
     cdef int lose_track(self) except -1:
         """Note that a change may have taken effect: the present failure does not tell."""
+        self.unknown_count += 1
         if self.unknown is None:
             self.unknown = self.failure
         self.request.repeat = self.request.once()
@@ -465,17 +515,19 @@ cdef class Exchange(Steps):
     cdef double pause_s(self) except? -1:
         """Return the seconds to pause before all nodes are asked again; negative: give up."""
         cdef object failure = self.failure
-        cdef bint passing = self.unknown is not None or self.is_second_try
+        cdef bint passing = self.unknown is not None or self.is_second_try or self.is_patient
         cdef double pause_s, until = self.deadline
         if failure is None or self.core.closed:
             return -1
-        if self.unavailable_since and is_unavailable(failure) and (self.has_second_try or "cut_off" in failure.details):
-            # A second try follows a first one that has waited already, and the whole call has only two seconds.
-            until = min(until, self.unavailable_since + QUORUM_WAIT_S * (0.5 if self.is_second_try else 1.0))
+        if self.unavailable_since and is_unavailable(failure):
+            if self.has_second_try:
+                until = min(until, self.unavailable_since + QUORUM_WAIT_S)
+            elif self.is_second_try and "cut_off" in failure.details:
+                until = min(until, self.unavailable_since + QUORUM_WAIT_S / 2)
         if isinstance(failure, NotReachedError):
             passing = passing or self.choice.rounds < UNREACHED_ROUNDS - 1
         elif is_unavailable(failure):
-            # A seat that changes hands is served again after milliseconds. Full disks and dead nodes take longer.
+            # A node with an old view of the seats catches up after milliseconds. Full disks and dead nodes take longer.
             lasting = failure.details.get("full") or _are_replicas_dead(self)
             passing = passing or (self.choice.rounds < UNAVAILABLE_ROUNDS - 1 and not lasting)
         elif isinstance(failure, RequestError):
@@ -566,6 +618,41 @@ cdef inline bint _may_hedge(Exchange exchange) noexcept:
     if exchange.key is None or exchange.choice.only is not None:
         return False
     return op == GET or op == PUT or op == CHANGE or op == _RANGE
+
+
+cdef bint _may_pass(Exchange exchange, error) except -1:
+    """Whether a node lacks the quorum because a seat is in transit, or members have fallen silent during the call."""
+    if error.details.get("moving") is True:
+        return True
+    cut_off_ms = error.details.get("cut_off_ms")
+    if exchange.has_second_try or not is_uint(cut_off_ms):
+        return False
+    return cut_off_ms < 1000 * (exchange.core.now() - exchange.called_at)
+
+
+cdef int _pass_turn(Exchange exchange) except -1:
+    """Let the client's next update of the key begin. It needs fewer replicas than the retry of this one."""
+    line = exchange.core.turns.get(exchange.key)
+    if line and line[0].owner is exchange.owner:
+        exchange.core.end_turn(exchange.key, line[0])
+    return 0
+
+
+cdef int _note_unsettled(Exchange exchange) except -1:
+    cdef dict unsettled = exchange.core.unsettled or {}
+    exchange.core.unsettled = unsettled
+    unsettled.pop(exchange.key, None)
+    unsettled[exchange.key] = exchange.core.now()
+    if len(unsettled) > UNSETTLED_MAX:
+        del unsettled[next(iter(unsettled))]
+    return 0
+
+
+cdef int _note_settled(Exchange exchange) except -1:
+    """Forget the changes of the key that were given up before this request was first sent."""
+    if exchange.core.unsettled.get(exchange.key, _FOREVER) <= exchange.first_asked_at:
+        del exchange.core.unsettled[exchange.key]
+    return 0
 
 
 cdef double _retry_after_s(Exchange exchange) except? -1:

@@ -27,6 +27,7 @@ class Ticket:
     handed: bool
     response: Response | DynafastError | None
     failure: DynafastError | None
+    sequel: Ticket | None
     @property
     def settled(self) -> bool: ...
     def hand_to(self, owner: object) -> None: ...

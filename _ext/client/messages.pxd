@@ -27,13 +27,14 @@ cdef class Request:
     cdef readonly dict options
     cdef readonly bint timed
     cdef public bint repeat
+    cdef public bint settles
     cdef public uint64_t first_sent
     cdef public uint64_t rank
     cdef public Request preferred
     cdef type result
     cdef object resolver
     cdef bint once(self) noexcept
-    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time) except -1
+    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time, bint is_current) except -1
 
 
 cdef class Response:

@@ -15,6 +15,7 @@ from cpython.object cimport PyObject, PyTypeObject
 from cpython.type cimport PyType_IsSubtype
 from libc.string cimport memcpy
 
+from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport (
     ARRAY,
     CBOR_TRUE,
@@ -57,6 +58,7 @@ cdef class Request:
 
     Attributes:
         repeat: an earlier copy of this write had an unknown outcome, so the next ones are marked as repeats.
+        settles: the client has given up a change of this atomic key, which must not follow this request.
         first_sent: the hybrid time at which this write was first sent; 0 before that.
         rank: the stamp of this put, if that is not `first_sent`: it has a lead, or a node has named it; else 0.
         preferred: a request with the same response, which is sent in its place.
@@ -74,7 +76,7 @@ cdef class Request:
         """Whether nodes recognise a copy of this request, so that it takes effect once: it has a write id."""
         return self.op == PUT or self.op == CHANGE
 
-    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time) except -1:
+    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time, bint is_current) except -1:
         """Append the frame of this request.
 
         Args:
@@ -82,7 +84,10 @@ cdef class Request:
             number: the request id.
             left_ms: the time left for the request, in 1..60000 milliseconds.
             time: the present hybrid time, as far as the client knows it.
+            is_current: whether the node knows the options that release 0.5.0 lacks.
         """
+        cdef bint has_until = is_current and self.op == CHANGE and self.timed and time != 0 and self.fields[3] is not None
+        cdef bint settles = is_current and self.settles
         cdef Py_ssize_t start = open_frame(out)
         cdef bytes whole
         put_head(out, ARRAY, 2 + len(self.fields) + (self.options is not None))
@@ -91,7 +96,7 @@ cdef class Request:
         for field in self.fields:
             encode_item(out, field, 1)
         if self.options is not None:
-            put_head(out, MAP, len(self.options) + self.repeat + (self.rank != 0) + 2 * self.timed)
+            put_head(out, MAP, len(self.options) + self.repeat + (self.rank != 0) + 2 * self.timed + has_until + settles)
             for name, value in self.options.items():
                 encode_item(out, name, 2)
                 encode_item(out, value, 2)
@@ -101,6 +106,12 @@ cdef class Request:
             if self.rank:
                 put_text(out, b"rank", 4)
                 put_uint(out, self.rank)
+            if settles:
+                put_text(out, b"settle", 6)
+                put_byte(out, CBOR_TRUE)
+            if has_until:
+                put_text(out, b"until", 5)
+                put_uint(out, max(time, self.first_sent) + ms_to_time(left_ms - 1))
             if self.timed:
                 if self.once():
                     self.first_sent = time = self.first_sent or time

@@ -40,6 +40,7 @@ cdef class Register:
     cdef Register with_value(self, bytes value, uint64_t end, uint64_t stamp)
     cdef Register ended(self, uint64_t now, uint64_t stamp)
     cdef uint64_t newest(self) noexcept
+    cdef uint64_t latest(self) noexcept
     cdef Register noted(self, Change change, uint64_t time, int64_t result)
     cdef ChangeOutcome apply(self, Change change, uint64_t now, uint64_t floor)
     cdef ChangeOutcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp)
@@ -48,6 +49,7 @@ cdef class Register:
 
 
 cdef ChangeOutcome listed_outcome(Register held, Change change, uint64_t time, int64_t result)
+cdef list unpack_replies(int64_t mark)
 cdef bint is_atomic(bytes object_key) noexcept
 cdef uint64_t promised(Record record) noexcept
 cdef uint64_t accepted(Record record) noexcept

@@ -24,7 +24,7 @@ from libc.string cimport memcmp, memcpy, memset
 cimport cython
 
 from dynafast._ext.clock cimport ms_to_time, time_to_ms
-from dynafast._ext.codec cimport load_be, store_be
+from dynafast._ext.codec cimport Buffer, Cursor, encode_item, load_be, read_item, store_be
 from dynafast._ext.data.change cimport ADD, CALLER, DELETE, RUN, SET, Change
 from dynafast._ext.data.record cimport Version
 from dynafast._ext.probes cimport reached
@@ -37,6 +37,7 @@ cdef enum:
     HAS_VALUE = 1                   # of the flags
     COLLECTION = 2                  # likewise
     HEAD_SIZE = 27                  # format, flags, number of changes, version, forgotten, fence
+    RESULT_SIZE = 8                 # of a listed change
     PREFIX_SIZE = 8
     POSITION_SIZE = 8
 
@@ -80,6 +81,7 @@ cdef class ChangeOutcome:
 
     The result is what the client gets: of SET the version, of DELETE and EXPIRE whether there was a value, of ADD the
     new number. If another node has run the commands of a RUN, it is their key in that node's `Change.replies`.
+    Short replies are also packed into the listed result, so that a relay finds them if that node is lost.
     """
 
 
@@ -158,6 +160,19 @@ cdef class Register:
         """Return a time at which a change can be sent without being late for this state."""
         return max(self.version, self.forgotten)
 
+    cdef uint64_t latest(self) noexcept:
+        """Return a time after which none of the changes was sent that this state remembers.
+
+        GC takes a record away only under an epoch of at least its time, and copies that were sent before the epoch are
+        late. A change that did nothing has left the version as it was, so the version alone does not cover it.
+        """
+        cdef const uint8_t *listed = self.listed
+        cdef uint64_t time = self.newest()
+        cdef Py_ssize_t i
+        for i in range(PyBytes_GET_SIZE(self.listed) // <Py_ssize_t>CHANGE_SIZE):
+            time = max(time, load_be(listed + i * CHANGE_SIZE + 8, 8) & ~REFUSED)
+        return time
+
     cdef Register noted(self, Change change, uint64_t time, int64_t result):
         """Add a change to the list of a new state, and drop the oldest ones."""
         cdef const uint8_t *first = self.listed
@@ -209,6 +224,9 @@ cdef class Register:
         cdef bint fits
         cdef str code = None
         if change.name == 0:
+            if change.settles:
+                reached("read-settles")
+                held = _unchanged(held, change, stamp, 0, None).register
             if change.action == RUN:
                 return self._run(held, change, now, stamp)
             if held.value is not None and held.collection != (change.argument is True):
@@ -219,8 +237,11 @@ cdef class Register:
                 reached("retry-finds-outcome")
                 return listed_outcome(held, change, load_be(at + 8, 8), <int64_t>load_be(at + 16, 8))
             at += CHANGE_SIZE
-        if change.sent > max(now, floor, held.newest()):
+        if change.sent > max(now, floor) and change.sent > held.latest():
             return _outcome(held, None, "uncertain" if change.unanswered else "future-time")
+        if _is_given_up(change, held, now):
+            reached("change-is-given-up")
+            return _outcome(held, None, "uncertain" if change.unanswered else "late")
         stamp = max(stamp, change.sent + 1)
         fits = not change.bound or (held.version == change.version if change.version else held.value is None)
         if not fits or (change.bound and change.version and held.value is None):
@@ -247,7 +268,8 @@ cdef class Register:
         if changed is None and not _lists_any_outcome(held, change):
             return _outcome(held, replies, None)
         # Tries on different states can get the same version. The listed result tells which one was agreed on.
-        mark = <int64_t>hash_bytes(held.listed, now)
+        mark = 0 if change.is_own else _pack_replies(replies)
+        mark = mark or <int64_t>(hash_bytes(held.listed, now) >> 1)
         if changed is None:
             reached("commands-without-effect-listed")
             after = _unchanged(held, change, stamp, mark, None).register
@@ -313,6 +335,42 @@ cdef ChangeOutcome listed_outcome(Register held, Change change, uint64_t time, i
     return _outcome(held, time if change.action == SET else result, None)
 
 
+cdef int64_t _pack_replies(list replies) except? 0:
+    """Return the replies of Redis commands as a listed result, or 0 if they do not fit into its eight bytes.
+
+    They are a CBOR array, so the first bit is set. No other result of commands has that bit, except in release 0.5.0.
+    """
+    cdef Buffer packed = Buffer()
+    for reply in replies:
+        if not (reply is None or type(reply) is int or (isinstance(reply, (str, bytes)) and len(reply) < RESULT_SIZE)):
+            return 0
+    encode_item(packed, replies, 0)
+    if packed.size > RESULT_SIZE:
+        return 0
+    return <int64_t>(load_be(packed.data, packed.size) << 8 * (RESULT_SIZE - packed.size))
+
+
+cdef list unpack_replies(int64_t mark):
+    """Return the replies that a listed result holds, or None."""
+    cdef uint8_t[RESULT_SIZE] packed
+    cdef Cursor cursor
+    if mark >= 0:
+        return None
+    reached("replies-are-listed")
+    store_be(packed, <uint64_t>mark, RESULT_SIZE)
+    cursor.at = packed
+    cursor.end = cursor.at + RESULT_SIZE
+    return read_item(&cursor)
+
+
+cdef inline bint _is_given_up(Change change, Register held, uint64_t now) noexcept:
+    """Whether the sender of a copy may have reported an unknown outcome by now.
+
+    Whatever it sends afterwards is listed with a later time. So a leader whose clock lags cannot undo that either.
+    """
+    return change.until != 0 and (now > change.until or held.latest() > change.until)
+
+
 cdef Register _noted(Register after, Change change, int64_t result):
     """Add a change to the state that it has made."""
     return after.noted(change, after.version, result)
@@ -321,10 +379,10 @@ cdef Register _noted(Register after, Change change, int64_t result):
 cdef inline bint _lists_any_outcome(Register held, Change change) noexcept:
     """Whether the state *held* lists a change even if it does nothing.
 
-    It does if another copy may still come, which must do nothing either. It also does if the change carries a higher
-    fencing token, which the state must keep.
+    It does if another copy may still come, or a change that its sender has given up. That must do nothing either.
+    It also does if the change carries a higher fencing token, which the state must keep.
     """
-    return change.unanswered != 0 or change.fence > held.fence
+    return change.unanswered != 0 or change.settles or change.fence > held.fence
 
 
 cdef ChangeOutcome _unchanged(Register held, Change change, uint64_t now, object result, str code):
@@ -332,7 +390,7 @@ cdef ChangeOutcome _unchanged(Register held, Change change, uint64_t now, object
     cdef Register after
     if not _lists_any_outcome(held, change):
         return _outcome(held, result, code)
-    if change.fence <= held.fence:
+    if change.unanswered:
         reached("no-listed-for-caller" if change.unanswered & CALLER else "no-listed-for-own-copy")
     after = held.with_value(held.value, held.end, now)
     after.collection = held.collection
@@ -399,20 +457,6 @@ cdef Record with_promise(Record record, uint64_t ballot):
     return _record(ballot, before, 0 if state == NULL else state.time, state)
 
 
-cdef uint64_t _covering_time(Register register) noexcept:
-    """Return a time after which none of the changes was sent that a state remembers.
-
-    GC takes a record away only under an epoch of at least its time, and copies that were sent before the epoch are
-    late. A change that did nothing has left the version as it was, so the version alone does not cover it.
-    """
-    cdef const uint8_t *listed = register.listed
-    cdef uint64_t time = max(register.version, register.forgotten)
-    cdef Py_ssize_t i
-    for i in range(PyBytes_GET_SIZE(register.listed) // <Py_ssize_t>CHANGE_SIZE):
-        time = max(time, load_be(listed + i * CHANGE_SIZE + 8, 8) & ~REFUSED)
-    return time
-
-
 cdef Record with_register(Register register, uint64_t ballot, uint64_t now):
     """Return the record of a node that has accepted *register* under *ballot*."""
     cdef Version version
@@ -420,7 +464,7 @@ cdef Record with_register(Register register, uint64_t ballot, uint64_t now):
     memset(&version, 0, sizeof(Version))
     version.actor = ACCEPTED
     version.counter = ballot
-    version.time = max(ballot, _covering_time(register))
+    version.time = max(ballot, register.latest())
     # Without a value, the record is due for collection at once, unless it is a fenced tombstone.
     version.expiry = (min(register.version, now) or 1) if register.value is None else register.end
     version.value = <const uint8_t *>PyBytes_AS_STRING(data)

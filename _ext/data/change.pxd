@@ -17,6 +17,7 @@ cdef enum Action:
 cdef enum Sender:                   # of a copy of a change
     CALLER = 1                      # the client, or the node that has relayed it
     THIS_NODE = 2                   # the caller does not know of that copy, so any error must be `uncertain`
+    RELAY = 4                       # this node has sent it to another, and its relay takes care of that
 
 
 cdef class Change:
@@ -34,13 +35,17 @@ cdef class Change:
     cdef readonly uint64_t fence    # 0: none
     cdef uint8_t unanswered         # each `Sender` of a copy that has had no response; see `note_copy`
     cdef bint for_update            # of READ: a change will follow, so the coordinator obtains the promise for it
+    cdef readonly uint64_t until    # timestamp after which this copy is not applied; 0: there is none
+    cdef readonly bint settles      # its sender has given up an earlier change of the key, which must not follow it
     cdef uint64_t timeout_ms        # how long the client waits; 0: as long as usual
     # The next fields do not travel. They are what a change keeps when it starts again at `RequestTable.begin_change`.
     cdef int64_t deadline_ns
+    cdef bint is_own                # it came without a timestamp, so this node is its sender
+    cdef uint64_t relay_id          # of the relay for which this node leads it; 0: there is none
     cdef bint is_last_try           # no further try can follow this one, so `replies` need not be kept
     cdef bint stays                 # no other node has taken it, so this one leads the agreement
     cdef void note_copy(self, Sender sender) noexcept
-    cdef void retract_copy(self) noexcept
+    cdef void retract_copy(self, Sender sender) noexcept
     cdef Py_ssize_t size(self) except -1
     cdef void _take_id(self, const uint8_t *id) noexcept
     cdef bint read(self, Cursor *c, const char **problem) except -1
@@ -49,8 +54,8 @@ cdef class Change:
     cdef bint _read_argument(self, Cursor *c) except -1
     cdef bint _read_options(self, Cursor *c) noexcept
     cdef bint _read_option(self, Cursor *c) noexcept
-    cdef int write(self, Buffer out, uint64_t timeout_ms) except -1
-    cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1
+    cdef int write(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1
+    cdef int write_options(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1
 
 
 cdef inline bint is_tried(Change change) noexcept:

@@ -21,6 +21,10 @@ class Change:
     def bound(self) -> bool: ...
     @property
     def fence(self) -> int: ...
+    @property
+    def until(self) -> int: ...
+    @property
+    def settles(self) -> bool: ...
     def __init__(
         self,
         action: int,
@@ -32,5 +36,7 @@ class Change:
         version: int | None = None,
         fence: int = 0,
         repeat: bool = False,
+        until: int = 0,
+        settles: bool = False,
         function: Callable[..., Any] | None = None,
     ) -> None: ...

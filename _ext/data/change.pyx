@@ -58,13 +58,15 @@ cdef class Change:
         version: the change is done only if the key has this version; 0: only if it has no value; None: in any case.
         fence: the change is done only if none with a higher number was done before; 0: in any case.
         repeat: an earlier copy has an unknown outcome.
+        until: the timestamp after which this copy is not applied; 0: there is none.
+        settles: no change that was given up before may follow this one, even if this one does nothing or only reads.
         function: for RUN, ``function(register, now, commands)`` returns the new ``(value, whether it is a
             collection, expiry)`` or None, and the replies. The times are Unix milliseconds.
     """
 
     def __init__(
         self, int action, argument=None, *, bytes write_id=None, uint64_t sent=0, uint64_t ttl_ms=0, version=None,
-        uint64_t fence=0, bint repeat=False, function=None,
+        uint64_t fence=0, bint repeat=False, uint64_t until=0, bint settles=False, function=None,
     ):
         self.function = function
         self.action = action
@@ -78,6 +80,8 @@ cdef class Change:
         self.bound = version is not None
         self.version = version or 0
         self.fence = fence
+        self.until = until
+        self.settles = settles
         if repeat:
             self.note_copy(CALLER)
 
@@ -89,9 +93,9 @@ cdef class Change:
         """
         self.unanswered |= sender
 
-    cdef void retract_copy(self) noexcept:
-        """Note that this node's only copy has not left it after all."""
-        self.unanswered &= ~THIS_NODE
+    cdef void retract_copy(self, Sender sender) noexcept:
+        """Note that no copy of *sender* has taken effect, or ever will."""
+        self.unanswered &= ~sender
 
     cdef void _take_id(self, const uint8_t *id) noexcept:
         memcpy(self.id, id, sizeof(self.id))
@@ -184,6 +188,8 @@ cdef class Change:
             return read_uint(c, &self.timeout_ms) and 1 <= self.timeout_ms <= _TIMEOUT_MAX_MS
         if _is(name, size, b"time"):
             return read_uint(c, &self.sent)
+        if _is(name, size, b"until"):
+            return read_uint(c, &self.until)
         if _is(name, size, b"ttl"):
             return read_uint(c, &self.ttl_ms) and self.ttl_ms <= _TTL_MAX_MS
         if _is(name, size, b"keep_ttl"):
@@ -196,6 +202,8 @@ cdef class Change:
             if repeat:
                 self.note_copy(CALLER)
             return True
+        if _is(name, size, b"settle"):
+            return read_bool(c, &self.settles)
         if _is(name, size, b"collection"):
             if self.action != READ or not read_bool(c, &collection):
                 return False
@@ -206,20 +214,31 @@ cdef class Change:
             return not self.bound or read_uint(c, &self.version)
         return False
 
-    cdef int write(self, Buffer out, uint64_t timeout_ms) except -1:
-        """Append what `read` reads, with *timeout_ms* as the time that is left."""
+    cdef int write(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1:
+        """Append what `read` reads, with *timeout_ms* as the time that is left.
+
+        Unless the receiver *is_current*, it gets only the options that release 0.5.0 knows.
+        """
         put_text(out, _ACTIONS[self.action], strlen(_ACTIONS[self.action]))
         encode_item(out, None if self.argument is True else self.argument, 0)
         if self.name:
             put_bytes(out, self.id, sizeof(self.id))
         else:
             put_byte(out, CBOR_NULL)
-        return self.write_options(out, timeout_ms)
+        return self.write_options(out, timeout_ms, is_current)
 
-    cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1:
+    cdef int write_options(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1:
         cdef bint collection = self.argument is True, repeat = self.unanswered != 0
-        cdef int flags = repeat + collection + self.keep_ttl
+        cdef bint until = is_current and self.until != 0
+        cdef bint settles = is_current and self.settles
+        cdef int flags = repeat + collection + self.keep_ttl + until + settles
         put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.bound + flags)
+        if until:
+            put_text(out, b"until", 5)
+            put_uint(out, self.until)
+        if settles:
+            put_text(out, b"settle", 6)
+            put_byte(out, CBOR_TRUE)
         if self.keep_ttl:
             put_text(out, b"keep_ttl", 8)
             put_byte(out, CBOR_TRUE)

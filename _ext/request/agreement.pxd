@@ -16,6 +16,7 @@ cdef class Proposer:
     cdef Homes homes
     cdef dict agreements            # object key -> `Agreement`, for atomic keys
     cdef dict logs                  # object key -> `OutcomeLog`, for the busy ones
+    cdef dict unsettled             # object key -> when this node gave up a change of it, the oldest first
     cdef int64_t pruned_ns          # when idle logs were last dropped
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1
     cdef bint is_changing(self, bytes object_key) except -1

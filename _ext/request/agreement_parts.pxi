@@ -89,7 +89,7 @@ cdef class Queue:
         cdef Py_ssize_t taken = 0
         for request in self.waiting:
             if not request.over:
-                changes -= request.change.name != 0
+                changes -= request.change.name != 0 or request.change.settles
                 if changes < 0 or len(self.batch) == BATCH_MAX:
                     reached("batch-is-limited")
                     break
@@ -103,7 +103,7 @@ cdef class Queue:
         cdef Change change
         for request in self.waiting:
             change = request.change
-            if change.name or (change.action != READ and change.argument is None):  # see `settle`
+            if change.name or change.settles or (change.action != READ and change.argument is None):  # see `settle`
                 return False
         return True
 

@@ -9,7 +9,7 @@ from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.counting cimport Votes, add_vote, begin_votes, count_votes, reaches
 from dynafast._ext.request.quorum cimport ASKED, FAILED
-from dynafast._ext.request.view cimport expect_response
+from dynafast._ext.request.view cimport expect_response, is_silent
 from dynafast._ext.wire.connection cimport ACCEPT, PREPARE
 
 
@@ -20,12 +20,13 @@ cdef class LeaderBallot(Ballot):
     cdef uint64_t number            # the ballot
     cdef Record proposal            # the record that the seats are to accept; None: they are asked for a promise
     cdef list first_tries           # the changes in that proposal that were in no earlier one
+    cdef bint spares_disk           # this node does not vote, since it would have to read its record first
 
     cdef int retract(self) except -1:
         """Note that no seat has stored the proposal, or ever will. So it has applied no change."""
         cdef Change change
         for change in self.first_tries:
-            change.retract_copy()
+            change.retract_copy(THIS_NODE)
         return 0
 
     cdef bint could_win(self, uint32_t voters) noexcept:
@@ -48,11 +49,13 @@ cdef class LeaderBallot(Ballot):
         return bits
 
     cdef bint needs_own_vote(self) noexcept:
-        """Whether the other replicas that are up, can write and are not slow make no majority."""
+        """Whether the other replicas that are up, can write and are neither slow nor silent make no majority."""
         cdef uint32_t others = self.writers()
+        cdef Peer peer
         cdef int i
         for i in range(self.count):
-            if (<Peer>self.slots[i].peer).me or (<Peer>self.slots[i].peer).slow:
+            peer = <Peer>self.slots[i].peer
+            if peer.me or peer.slow or is_silent(peer):
                 others &= ~(<uint32_t>1 << i)
         return not self.could_win(others)
 
@@ -68,6 +71,7 @@ cdef class LeaderBallot(Ballot):
             if self.needs_own_vote():       # the record has left the cache
                 table.backlog.check_deferred(0)
                 return table.backlog.await_read(self)
+            self.spares_disk = True
         except RequestError as error:
             self.told_ballot, self.told_epoch = error.details.get("ballot", 0), error.details.get("round", 0)
         except StoreError:
@@ -126,7 +130,7 @@ cdef class LeaderBallot(Ballot):
         raise NotImplementedError
 
     cdef int lost(self) except -1:
-        if self.told_ballot or self.told_epoch:
+        if self.told_ballot or self.told_epoch or self.spares_disk:
             return self.agreement.back_off(self)
         return self.agreement.abandon("unavailable", no_majority(self.holders))
 
@@ -181,7 +185,7 @@ cdef class Prepare(LeaderBallot):
         if late or not same:
             return None
         for request in waiting:
-            if not request.change.for_update:
+            if not request.change.for_update or request.change.settles:
                 return None
         return readable(newest, self.table.clock.now())
 

@@ -38,7 +38,6 @@ cdef class ChangeRequest(NodeOperation):
     cdef Connection client          # None: nobody waits, but an ended value has to be deleted
     cdef uint64_t client_id
     cdef Change change
-    cdef bint only_copy             # it came without a time, so no other copy of it exists
     cdef bint may_follow            # this node may relay it to another leader
     cdef bint over                  # it has had its response
     cdef ChangeOutcome outcome
@@ -50,6 +49,9 @@ cdef class ChangeRequest(NodeOperation):
     cdef int restart(self) except -1
     cdef bint end(self) except -1
     cdef int refuse(self, str code, str message) except -1
+    cdef int refuse_as_agreed(self) except -1
+    cdef int fail(self, str code, str message, dict details) except -1
+    cdef int report(self, str code, str message, dict details) except -1
     cdef int give_up(self, str code, str message) except -1
 
 

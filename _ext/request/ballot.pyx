@@ -18,11 +18,10 @@ from dynafast._ext.codec cimport (
     read_null,
     read_uint,
 )
-from dynafast._ext.data.atomic cimport Register
+from dynafast._ext.data.atomic cimport ChangeOutcome, Register
 from dynafast._ext.data.change cimport READ, RUN, Change, is_tried
 from dynafast._ext.data.record cimport Record, decode_record
 from dynafast._ext.invariants cimport violated
-from dynafast._ext.pools cimport pool
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, waited
 from dynafast._ext.request.counting cimport (
     ANY_SEAT,
@@ -196,7 +195,7 @@ cdef class ChangeRequest(NodeOperation):
         cdef Py_ssize_t size
         cdef uint64_t time
         if self.outcome.code is not None:
-            return self.refuse(self.outcome.code, _PROBLEMS[self.outcome.code])
+            return self.refuse_as_agreed()
         _log_if_slow(self, None)
         if self.end() and not self.client.lost:
             self.table.stats.sample(self.table.now_ns - self.started_ns)
@@ -229,8 +228,6 @@ cdef class ChangeRequest(NodeOperation):
         """End this request without a response, and start its change again, so that it can go to another node."""
         cdef Deferred later = later_change(self.table, self.client, self.client_id, self.object_key, self.change)
         later.memory, later.arrived_ns = self.memory, self.started_ns
-        if self.only_copy and not is_tried(self.change):
-            self.change.sent = 0
         self.end()
         return later.start()
 
@@ -243,16 +240,32 @@ cdef class ChangeRequest(NodeOperation):
         return first and self.client is not None
 
     cdef int refuse(self, str code, str message) except -1:
-        """Respond with an error, and with the time under which the client may send the change again."""
-        cdef uint64_t time = self.table.clock.now()
-        if code == "late":                  # the epoch and the versions of the key may be ahead of the clock
-            time = max(time, self.table.replica.epoch, self.outcome.register.newest())
-        details = {"time": time}
-        if self.outcome is not None and self.outcome.code == "uncertain" and self.outcome.result is not None:
-            details["listed"] = [*self.outcome.result, self.outcome.register.version, self.outcome.register.end]
+        """Respond with an error because there was no agreement."""
+        details = {"time": self.table.clock.now()}
+        if code in ("unavailable", "uncertain"):
+            details = self.table.view.explain(self.table.replica.partition_of(self.object_key), details)
+        return self.fail(code, message, details)
+
+    cdef int refuse_as_agreed(self) except -1:
+        """Respond with the error of the outcome, and with the time under which the client may send the change again."""
+        cdef ChangeOutcome outcome = self.outcome
+        cdef Register register = outcome.register
+        details = {"time": self.table.clock.now()}
+        if outcome.code == "late":          # the epoch and the versions of the key may be ahead of the clock
+            details["time"] = max(details["time"], self.table.replica.epoch, register.latest())
+        elif outcome.code == "uncertain":
+            if outcome.result is not None:
+                details["listed"] = [*outcome.result, register.version, register.end]
+            if outcome.result is not None or not is_tried(self.change):
+                details["skipped"] = True
+        return self.fail(outcome.code, _PROBLEMS[outcome.code], details)
+
+    cdef int fail(self, str code, str message, dict details) except -1:
         _log_if_slow(self, code)
-        if self.end():
-            self.client.fail(self.client_id, code, message, details)
+        return self.report(code, message, details) if self.end() else 0
+
+    cdef int report(self, str code, str message, dict details) except -1:
+        self.client.fail(self.client_id, code, message, details)
         return 0
 
     cdef int give_up(self, str code, str message) except -1:
@@ -263,9 +276,6 @@ cdef class ChangeRequest(NodeOperation):
 
     cdef int expired(self) except -1:
         return self.give_up("unavailable", "a majority of the replicas did not agree in time")
-
-
-pool(ChangeRequest)
 
 
 cdef class DeferredAtomic(Deferred):
@@ -301,5 +311,5 @@ _PROBLEMS = {
     "future-time": "the change's timestamp is too far in the future: nothing was done",
     "wrong-type": "the key holds another type of value: read hashes, sets, sorted sets and lists with a Redis client",
     "late": "the change was first sent too long ago to be retried safely: nothing was done",
-    "uncertain": "the key has changed too often since the first attempt to tell whether it was applied",
+    "uncertain": "this retry did nothing, and cannot tell what the first attempt did",
 }

@@ -91,7 +91,8 @@ cdef class Quorum(NodeOperation):
             self.awaited_record = table.awaited_record
         if self.view.mine(partition) == 0:
             if self.count == 0:
-                raise UnavailableError("no known node serves the key", {"needed": need, "reachable": 0})
+                details = self.view.explain(partition, {"needed": need, "reachable": 0})
+                raise UnavailableError("no known node serves the key", details)
             target = _first_failed(self)
             self.enter(table.me, self.slots[target].expected, target)
         if max(need, primaries) > self.view.replicas:
@@ -111,7 +112,7 @@ cdef class Quorum(NodeOperation):
         if self.hopeless():
             what, needed, could = self.lacking(pending=True)
             full = self.full_disks()
-            details = {"needed": needed, "reachable": could, **what.details()}
+            details = self.view.explain(self.partition, {"needed": needed, "reachable": could, **what.details()})
             if full:
                 raise UnavailableError(
                     f"needed {needed} {what}, reachable {could}: the disks of {full} more refuse writes",
@@ -475,6 +476,8 @@ cdef class Quorum(NodeOperation):
     cdef int refuse(self, str code, str message, object details) except -1:
         self.finish()
         log_if_slow(self, self.client, self.arrived_ns, code)
+        if code == "unavailable":
+            details = self.view.explain(self.partition, details)
         self.client.fail(self.client_id, code, message, details)
         return 0
 

@@ -18,24 +18,22 @@ cdef inline bint _is_unsynced(RequestTable table, bytes object_key) except -1:
     return table.replica.unsynced and object_key in table.replica.unsynced
 
 
-cdef class LoneRequest(ChangeRequest):
+cdef class LoneRequest(LocalAttempt):
     """A read or a change that waits for the store by itself, in the place of the node's own vote.
 
     The methods that return a bool do nothing and return False if the request needs a ballot after all.
     """
 
-    cdef Proposer proposer
     cdef bint awaits_record
     cdef int64_t read_ns            # when its record came from the disk; 0: it has not
 
-    cdef bint begin(self, Proposer proposer) except -1:
+    cdef bint begin(self) except -1:
         """Changes of a key that is being written are left to an agreement, which combines them into one write."""
         cdef RequestTable table = self.table
         cdef Local local
         cdef Record held
         cdef bint unsynced = _is_unsynced(table, self.object_key)
-        self.proposer = proposer
-        if unsynced or (self.change.name and not release(proposer, self.object_key)):
+        if unsynced or (self.change.name and not release(self.proposer, self.object_key)):
             return False
         try:
             held = table.borrow(self.object_key, &local)
@@ -60,7 +58,7 @@ cdef class LoneRequest(ChangeRequest):
         if not self.change.name:
             table.pending.remove(self)      # a read has a deadline of its own only while it waits
         if error is None and _is_alone(table, table.replica.partition_of(self.object_key)):
-            if self.begin(self.proposer):
+            if self.begin():
                 return 0
         return _ask_seats(self.proposer, self, self.read_ns)
 
@@ -111,6 +109,8 @@ cdef class LoneRequest(ChangeRequest):
         return self.table.commits.await_sync(self)
 
     cdef int rejected(self, object error) except -1:
+        self.change.retract_copy(THIS_NODE)
+        self.change.is_last_try = False
         return self.refuse("unavailable", f"the only replica cannot write: {error}")
 
     cdef int covered(self) except -1:

@@ -139,6 +139,18 @@ cdef class View:
     cdef SeatMask mine(self, Py_ssize_t partition) noexcept:
         return self.own_masks[partition]
 
+    cdef bint is_moving(self, Py_ssize_t partition) noexcept:
+        """Whether nobody serves one of the seats, as when its owner has given it up and its taker is not ready."""
+        cdef SeatMask served = 0
+        cdef Py_ssize_t place
+        for place in range(SEATS_MAX):
+            served |= self.masks[SEATS_MAX * partition + place]
+        return self.scope & ~served != 0
+
+    cdef dict explain(self, Py_ssize_t partition, dict details):
+        """Return the details of an ``unavailable``. If a seat is in transit, they tell the client to keep trying."""
+        return {**details, "moving": True} if self.is_moving(partition) else details
+
     cdef const SeatMask *row(self, Py_ssize_t partition) noexcept:
         return self.masks + SEATS_MAX * partition
 

@@ -13,6 +13,7 @@ cdef enum:
     READ_BELOW = 4 * 1024 * 1024    # a connection with more bytes of unsent output is not read from
     LARGE = 16 * 1024               # values of so many bytes and more count against the limits on memory
     DEFAULT_TIMEOUT_MS = 5000       # of a request without the option timeout
+    FREEZE_NS = 500_000_000         # a node that has not read its clock for so long was frozen
     INBOXES_MAX = 128 * 1024 * 1024 # bytes of input that a node reads ahead, on all connections
 
 
@@ -173,6 +174,8 @@ cdef class Outcome:
 
 cdef class Handler(MemoryBudget):
     """What a connection asks of its node. Every method may write to any connection's output, and returns at once."""
+    cdef readonly int64_t thawed_ns     # when the node's last freeze ended; 0: it has had none
+    cdef public int64_t cut_off_ns      # when it last noticed that a member is cut off
     cdef int proceed(self, Connection conn) except -1       # starts the deferred requests that fit into memory now
     # `get` and `put` return 1 if the request was relayed or deferred, so that later ones may take effect first; else 0.
     cdef int get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1
@@ -263,6 +266,7 @@ cdef class Connection(MemoryAccount):
     cdef PartJoiner parts
     cdef bint joined                # the current message came in parts: it must not be a part itself
     cdef readonly bint closing      # the shell closes the socket once the output is sent
+    cdef readonly bint cancelled    # see `cancel`
     cdef bint ending                # no more input is handled
     cdef readonly int outstanding   # requests of the other side that are in flight
     cdef int admitted               # those of them that the `RequestBudget` counts

@@ -82,7 +82,8 @@ cdef class Connection(MemoryAccount):
     * It calls `left` to say how much of that the socket has not taken.
     * It reads from the socket only while `may_read` is true.
     * It calls `resume` when all output is sent and `full` is set.
-    * When the other side sends no more, it calls `end_input`.
+    * When the other side sends no more, it calls `end_input`. If that has happened while the node was frozen, it first
+      calls `cancel`, before the node gets any other event.
     * It closes the socket when `closing` is set and all output is sent, and calls `drop` when the transport ends.
 
     ``node`` has a method for each rare event:
@@ -213,6 +214,20 @@ cdef class Connection(MemoryAccount):
         """
         self.input_ended = True
         return not self.full
+
+    @property
+    def follows_freeze(self):
+        """Whether the node was frozen until a moment ago. Input that is read now may have waited since then."""
+        return self.handler.thawed_ns != 0 and self.handler.now_ns - self.handler.thawed_ns < FREEZE_NS
+
+    def cancel(self):
+        """Tell that the other side has closed its end while this node was frozen. Return whether the transport must end.
+
+        A client has then given up its requests, and may have written their keys through another node. So the writes that
+        have no timestamp yet must not get one.
+        """
+        self.cancelled = self.role_code == CLIENT and not self.input_ended
+        return self.cancelled
 
     def close(self):
         """Let the shell close the connection after the output is sent; no more input is handled."""
@@ -381,7 +396,8 @@ cdef class Connection(MemoryAccount):
     cdef int refuse(self, uint64_t id, object code, object message, object details) except -1:
         cdef Buffer body = Buffer()
         if code == "unavailable" and (cut_off := self.node.count_cut_off()):
-            details = {**(details or {}), "cut_off": cut_off}
+            cut_off_ms = (self.handler.now_ns - self.handler.cut_off_ns) // 1_000_000
+            details = {**(details or {}), "cut_off": cut_off, "cut_off_ms": cut_off_ms}
         encode_item(body, [<int>ERROR, id, code, message, details or {}], 0)
         return self.send_in_order(id, body)
 

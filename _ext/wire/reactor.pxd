@@ -50,6 +50,7 @@ cdef class Channel(Watched):
     cdef int next_part(self) except -1
     cdef bint seal(self, Buffer out) except -1
     cdef Py_ssize_t send(self, const uint8_t *data, Py_ssize_t size) noexcept
+    cdef int end_if_given_up(self) except -1
     cdef int end(self) except -1
 
 
@@ -80,6 +81,7 @@ cdef class Reactor:
     cdef list ended                 # channels closed in this wake-up, kept alive: its events may still point to them
     cdef bint latest_first          # whether this wake-up handles its last events first; changes each time
     cdef int64_t now_ns
+    cdef int64_t thawed_ns          # the end of the node's last freeze that the reactor has dealt with
     cdef public bint patient        # whether `turn` may take its time
     cpdef int sync(self) except -1
     cdef int watch(self, Watched what, uint32_t events) except -1

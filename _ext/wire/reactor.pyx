@@ -26,7 +26,7 @@ from libc.string cimport strerror
 
 cimport cython
 
-from dynafast._ext.wire.connection cimport LINK, PEER, RequestBudget
+from dynafast._ext.wire.connection cimport FREEZE_NS, LINK, PEER, RequestBudget
 
 
 cdef extern from "<sys/epoll.h>" nogil:
@@ -62,6 +62,18 @@ cdef extern from "<sys/socket.h>" nogil:
     Py_ssize_t recv(int fd, void *data, size_t size, int flags)
     Py_ssize_t send(int fd, const void *data, size_t size, int flags)
     int setsockopt(int fd, int level, int name, const void *value, unsigned int size)
+
+
+cdef extern from "<poll.h>" nogil:
+    enum:
+        POLLRDHUP
+
+    struct pollfd:
+        int fd
+        short events
+        short revents
+
+    int poll(pollfd *fds, unsigned long count, int timeout_ms)
 
 
 cdef extern from "<netinet/in.h>" nogil:
@@ -145,6 +157,8 @@ cdef class Listener(Watched):
                 if connection is not None:
                     self.accepted(fd, connection)
                     self.home.add(fd, connection)
+                    if self.home.now_ns - self.home.thawed_ns < FREEZE_NS:      # it may have waited since the freeze
+                        (<Channel>(<Connection>connection).channel).end_if_given_up()
                 else:
                     c_close(fd)
                     self.home.refused += 1
@@ -201,6 +215,8 @@ cdef class Channel(Watched):
             if size == 0:
                 return self.end() if connection.end_input() else self.arm(self.armed & ~<uint32_t>EPOLLIN)
             self.home.tell_time()           # the bytes may be younger than the last reading, see `Clock.turn`
+            if self.fd < 0:
+                return 0
             self.read_ns = self.home.now_ns
             if connection.filter is None:
                 connection.feed_raw(self.home.input, size)
@@ -315,6 +331,11 @@ cdef class Channel(Watched):
             return self.arm(EPOLLOUT) if unsent else self.end()
         connection.left(unsent - connection.out.size)
         return self.arm((EPOLLIN if self.wants_input() else 0) | (EPOLLOUT if unsent else 0))
+
+    cdef int end_if_given_up(self) except -1:
+        """After a freeze, end the connection of a client that has closed it, however much of its input is unread."""
+        cdef pollfd watched = pollfd(self.fd, POLLRDHUP, 0)
+        return self.end() if poll(&watched, 1, 0) > 0 and self.connection.cancel() else 0
 
     cdef int end(self) except -1:
         """Close the socket and tell the connection."""
@@ -574,7 +595,12 @@ cdef class Reactor:
     cdef int tell_time(self) except -1:
         cdef int64_t system_ms = _time_ns(CLOCK_REALTIME) // 1_000_000
         self.now_ns = _time_ns(CLOCK_BOOTTIME)
-        return self.handler.turn(self.now_ns, system_ms)
+        self.handler.turn(self.now_ns, system_ms)
+        if self.thawed_ns != self.handler.thawed_ns:
+            self.thawed_ns = self.handler.thawed_ns
+            for channel in list(self.channels.values()):
+                (<Channel>channel).end_if_given_up()
+        return 0
 
     cdef int next_round(self) except -1:
         """Let waiting requests begin."""

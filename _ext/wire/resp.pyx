@@ -191,6 +191,10 @@ cdef class RespConnection(Connection):
         """A client that takes no replies may be unable to, until it has sent the rest of its pipeline."""
         return self.stuck > 0 and self.level > 0
 
+    def cancel(self):
+        """See `Connection`. While it has `pins`, its write is that of other clients too, and continues."""
+        return not self.input_ended if self.pins else Connection.cancel(self)
+
     def drop(self):
         """See `Connection`. While it has `pins`, it is only `abandoned`, and the node must call this again later."""
         if self.pins:

@@ -16,7 +16,7 @@ from dynafast._ext.data.values cimport Value, apply, is_blind, value_of
 from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, FOUND, OK, Options
 
 cdef enum:
-    RETRIES_MAX = 100               # of a request, after others have written the key or this node has lost its seat
+    RETRIES_MAX = 100               # of a request, after others have written the key
     CAN_TOUCH = 8                   # a flag in the receipt of a get: a touch can extend all that it has found
 
 cdef int64_t _TTL_MAX_MS = TTL_MAX_MS
@@ -84,7 +84,7 @@ cdef Hold _respond_at_once(RespConnection conn, uint64_t id, list replies) excep
 
 
 cdef int _send_change(RespConnection conn, uint64_t id, KeyRequest request) except -1:
-    # Without a time, the coordinator takes the change for the only copy, which is never late.
+    # The change has no timestamp, so this node becomes its sender, and retries it if need be.
     cdef Change change = Change.__new__(Change)
     cdef uint8_t[16] write_id
     change.action = RUN
@@ -219,17 +219,13 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
     if has_only_fallbacks and request.overwrite:
         conn.begin_request()                # `_on_found` settles a request, and so does the caller
         return _on_found(conn, id, NULL, -1, 0, None, flags=0)
-    if code == "store-error" and request.atomic and not request.retries:    # now the node relays it, if it can
-        request.retries += 1
-        return _send_change(conn, id, request)
-    if code == ("no-seat" if request.atomic else "conflict"):   # nothing was done
+    if code == "conflict" and not request.atomic:   # nothing was done
         request.retries += 1
         request.writing = False
         if request.retries < RETRIES_MAX and request.operations is not None:
-            _send(conn, id, request)        # without a seat, the node relays it
+            _send(conn, id, request)
             return 0
-        if not request.atomic:
-            return _respond(conn, id, [BEATEN], 0)
+        return _respond(conn, id, [BEATEN], 0)
     return _fail(conn, id, code, message, details, request.writing)
 
 

@@ -302,6 +302,13 @@ class Transport:
         if until_ns := self._throttle.charge(now_ns):
             await trio.sleep((until_ns - now_ns) / 1e9)
 
+    def _has_no_more_input(self) -> bool:
+        """Whether the other side has closed its end, and all of its bytes are read."""
+        try:
+            return not self._sock.recv(1, socket.MSG_PEEK)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError)
+
     async def _read(self) -> None:
         while not self._connection.closing:
             patience_s = STALLED_S if self._connection.unfinished else math.inf
@@ -320,9 +327,11 @@ class Transport:
                 continue
             except OSError:
                 return
+            self._turn()
+            if self._connection.follows_freeze and self._has_no_more_input() and self._connection.cancel():
+                return
             if not data and self._connection.end_input():
                 return
-            self._turn()
             if data and (tls := self._connection.filter) is not None:
                 try:
                     data = tls.open(data)
@@ -334,6 +343,6 @@ class Transport:
             while not self._connection.may_read() or (self._throttle.rate and self._connection.full):
                 self._taken = trio.Event()
                 await self._taken.wait()
-        while self._sending:  # the connection is closing: send the last answer first
+        while self._sending:  # the connection is closing: send the last response first
             self._taken = trio.Event()
             await self._taken.wait()

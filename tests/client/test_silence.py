@@ -123,7 +123,7 @@ def test_an_update_leaves_its_node_only_once_the_other_nodes_suspect_it(world):
     assert took_s(world, lambda: world.update(lambda _: b"w", b"new")) < 0.01
 
 
-SPLIT = Fail("unavailable", {"cut_off": 2})
+SPLIT = Fail("unavailable", {"cut_off": 2, "cut_off_ms": 10_000})
 
 
 def lack_quorum(world, *numbers):
@@ -134,14 +134,24 @@ def lack_quorum(world, *numbers):
 @pytest.mark.parametrize(
     ("call", "error"), [(World.get, UnavailableError), (World.put, WriteUncertainError), (change, WriteUncertainError)]
 )
-def test_a_call_ends_soon_after_the_nodes_have_noticed_a_split(world, call, error):
+def test_a_call_that_meets_a_split_uses_its_whole_timeout(world, call, error):
     freeze(world, 0, 1)
-    lack_quorum(world, 2)
+    refusal = Fail("unavailable", {"cut_off": 2, "cut_off_ms": 0})
+    world[2].rule = lambda item: refusal if item[0] in (GET, PUT, CHANGE) else None
     world.later(lambda: world[2].dead.update(world.addresses[:2]), 0.8)
     started = world.now
     with pytest.raises(error):
         call(world)
-    assert 0.8 < world.now - started < 2.8
+    assert 4.4 < world.now - started < 5.1
+
+
+@pytest.mark.parametrize("call", [World.get, World.put, change])
+def test_a_call_that_begins_after_the_nodes_have_noticed_a_split_ends_soon(world, call):
+    lack_quorum(world, 0, 1, 2)
+    started = world.now
+    with pytest.raises(UnavailableError):
+        call(world)
+    assert world.now - started < 2
 
 
 @pytest.mark.parametrize(

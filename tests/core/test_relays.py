@@ -9,7 +9,7 @@ from dynafast._ext.codec import FrameReader, frame
 from dynafast._ext.keys import item_key, position_of
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from tests.core.harness import MS, Cluster, Member, Pipe
-from tests.core.stories import member_of
+from tests.core.stories import member_of, run_ms
 
 every_relay = pytest.mark.parametrize("op", [Op.GET, Op.PUT, Op.CHANGE, Op.RANGE], ids=lambda op: op.name)
 
@@ -44,7 +44,10 @@ def test_a_response_of_the_wrong_kind_is_not_passed_on(op: Op) -> None:
     link.feed(frame([Op.STORED.value, id, 1, 0]))
     cluster.pump(client.member)
     assert peer.link is not link
-    assert [response[0] for response in client.answers()] == [Op.ERROR]
+
+    # The relay of a change retries it once the link is back.
+    run_ms(cluster, 2_000)
+    assert [response[0] for response in client.answers()] == [Op.OK if op == Op.CHANGE else Op.ERROR]
 
 
 @every_relay

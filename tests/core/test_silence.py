@@ -89,17 +89,17 @@ def test_a_relayed_change_is_retried_at_the_next_replica_and_takes_effect_once()
     assert client.ask(Op.CHANGE, KEY, "get", None, None, {})[2][0] == b"1"
 
 
-@pytest.mark.parametrize(("frozen_ms", "op"), [(1_800, Op.OK), (3_000, Op.ERROR)])
-def test_a_relayed_change_without_a_timestamp_outlasts_only_a_short_freeze(frozen_ms, op):
+@pytest.mark.parametrize("frozen_ms", [1_800, 3_000])
+def test_a_relayed_change_without_a_timestamp_is_retried_too(frozen_ms):
     cluster = settled(5)
     first = holders(cluster, ATOMIC_PREFIX + KEY)[0]
     client = pipe(outsiders(cluster, ATOMIC_PREFIX + KEY)[0])
     pause(cluster, first)
-    client.send([Op.CHANGE, 1, KEY, "add", 1, ID, {"timeout": 10_000}])
+    assert took_ms(cluster, lambda: client.ask(Op.CHANGE, KEY, "add", 1, ID, {})[2][0], 1) <= 150
     run_ms(cluster, frozen_ms)
     resume(cluster, first)
     run_ms(cluster, 500)
-    assert [answer[0] for answer in client.answers()] == [op]
+    assert client.ask(Op.CHANGE, KEY, "get", None, None, {})[2][0] == b"1"
 
 
 def test_an_update_waits_for_a_silent_home():

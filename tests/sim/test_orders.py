@@ -79,3 +79,13 @@ def test_a_group_with_many_unanswered_appends_is_decided_both_ways():
     group.found(group.now(), "get", {0: f"{writes[0].id},"})
     with pytest.raises(ViolationError, match="no order explains"):
         group.check()
+
+
+@pytest.mark.parametrize(("client", "is_explained"), [("other", True), ("same", False)])
+def test_a_change_that_was_given_up_cannot_follow_the_next_operation_of_its_client(client, is_explained):
+    operations = [
+        Operation("set", 0, b"first", client="same", given_up_ns=10),
+        Operation("set", 20, b"last", ended_ns=30, outcome="ok", client=client),
+        Operation("get", 40, b"first", ended_ns=50, outcome="ok"),
+    ]
+    assert linearizable(operations) is is_explained

@@ -115,7 +115,12 @@ class FailureDetector(BackgroundTask):
 
     def dial_is_overdue(self, node: bytes) -> None:
         """The host of a peer has neither accepted nor refused a connection in time."""
-        self._cut_off.add(node)
+        self._note_cut_off(node)
+
+    def _note_cut_off(self, node: bytes) -> None:
+        if node not in self._cut_off:
+            self._cut_off.add(node)
+            self.runner.requests.cut_off_ns = self.runner.now_ns
 
     def count_cut_off(self) -> int:
         """Return how many members are cut off."""
@@ -205,7 +210,7 @@ class FailureDetector(BackgroundTask):
                 del self._dialled[connection]
             elif now_ns - since_ns > HELLO_NS:
                 del self._dialled[connection]
-                self._cut_off.add(connection.peer.id)
+                self._note_cut_off(connection.peer.id)
                 if connection.peer.id not in self._mute:
                     self._mute.add(connection.peer.id)
                     self.runner.trace("peer.unreachable", peer=connection.peer.name, reason=MUTE)
@@ -223,7 +228,7 @@ class FailureDetector(BackgroundTask):
             silence_ns = min(silence_ns, now_ns - progress.alive_ns(peer))
             watch.congested = watch.congested or silence_ns <= patience_ns
         if silence_ns > patience_ns:
-            self._cut_off.add(peer.id)
+            self._note_cut_off(peer.id)
         else:
             self._cut_off.discard(peer.id)
         suspected = watch.stalled or silence_ns > patience_ns or (watch.congested and progress.can_spare(peer))

@@ -1,8 +1,11 @@
 """The history of an atomic key: what its users asked and were told, and the check that this is linearizable.
 
-A history is linearizable if there is an order of its operations that explains every answer, and in which an operation
+A history is linearizable if there is an order of its operations that explains every result, and in which an operation
 that had ended comes before those that began later (Herlihy and Wing, 1990). The check searches for such an order. Its
 cost grows with the operations that overlap or have no outcome, and hardly with the length of the history.
+
+Linearizability lets a change with an unknown outcome take effect at any later time. The guarantees do not: once a
+client was told that the outcome is unknown, the change cannot follow that client's next operation with a known outcome.
 """
 
 from bisect import bisect_left
@@ -13,6 +16,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.orders import FOREVER, Event, State, explain
 from dynafast.sim.machines.world import MS
 
+COMES_LATER = "nothing-comes-later"
 OPERATIONS_MAX = 50  # on one key, unless it is hot
 SHOWN_MAX = 50  # operations in the message of a failure
 VALUE_SHOWN_MAX = 40  # characters of each value there
@@ -31,6 +35,9 @@ class Operation:
         outcome: ``ok``, ``conflict`` or ``unknown``.
         result: what the user was told of a delete or an add; of a collection, its size before and after.
         offset_ns: how far the clock from which the TTL counts was ahead, at least.
+        client: who has made it, if that client makes one operation at a time.
+        sender: the process that has stamped it. That is the node of a Redis client, and None for the Python client.
+        given_up_ns: when the client was told that the outcome is unknown.
     """
 
     kind: str
@@ -42,6 +49,19 @@ class Operation:
     outcome: str = "unknown"
     result: int | tuple[int, int] | None = None
     offset_ns: int = 0
+    client: str = ""
+    sender: object = None
+    given_up_ns: int = FOREVER
+
+    def settles(self, earlier: "Operation") -> bool:
+        """Whether an *earlier* change, which was given up, must take effect before this operation or never.
+
+        Another sender does not know of that change. So its operation counts only if it has changed the key.
+        """
+        if self.client != earlier.client or self.started_ns < earlier.given_up_ns or self.ended_ns == FOREVER:
+            return False
+        has_changed = self.outcome == "ok" and (self.kind in ("set", "add") or (self.kind == "delete" and self.result))
+        return self.sender == earlier.sender or bool(has_changed)
 
     def effect(self, state: State) -> State | None:
         """See `Effect`. The state is a tuple of the key's value."""
@@ -98,7 +118,7 @@ class AtomicHistory:
             first = bisect_left(times[:-1], True, key=lambda ns: linearizable(known_at(operations, ns)) is False)
             shown = "; ".join(map(describe, known_at(self.operations, times[first])[-SHOWN_MAX:]))
             detail = f"no order explains what {self.key!r} has shown by {times[first] / MS:.3f}: {shown}"
-            raise ViolationError("linearizable", detail)
+            raise ViolationError(COMES_LATER if has_late_change(operations) else "linearizable", detail)
         return explained is not None
 
     def _check_end(self, read: Operation) -> None:
@@ -123,8 +143,20 @@ def known_at(operations: list[Operation], time_ns: int) -> list[Operation]:
 
 def linearizable(operations: list[Operation]) -> bool | None:
     """Whether an order of *operations* explains their outcomes; None: the search takes too long."""
-    events = [_event(one) for one in _without_unread_values(operations) if one.kind != "get" or one.outcome == "ok"]
-    return explain(events, (None,), SEARCHED_MAX)
+    events = {
+        one: _event(one) for one in _without_unread_values(operations) if one.kind != "get" or one.outcome == "ok"
+    }
+    for one, event in events.items():
+        if one.given_up_ns != FOREVER and (later := [other for other in events if other.settles(one)]):
+            closing = events[min(later, key=lambda other: other.ended_ns)]
+            closing.closes += (event,)
+            event.alike = event.alike, closing
+    return explain(list(events.values()), (None,), SEARCHED_MAX)
+
+
+def has_late_change(operations: list[Operation]) -> bool:
+    """Whether a history that is not `linearizable` would be, if changes that were given up could come at any time."""
+    return bool(linearizable([replace(one, given_up_ns=FOREVER) for one in operations]))
 
 
 def _event(one: Operation) -> Event:
@@ -148,6 +180,8 @@ def _without_unread_values(operations: list[Operation]) -> list[Operation]:
 def describe(one: Operation) -> str:
     """Return an operation as text, for the message of a failure."""
     end = "" if one.ended_ns == FOREVER else f"{one.ended_ns / MS:.3f}"
+    if one.given_up_ns != FOREVER:
+        end = f"({one.given_up_ns / MS:.3f})"
     expected = f" for {one.expected[0]!r:.{VALUE_SHOWN_MAX}}" if one.expected else ""
     what = f"{one.kind} {one.value!r:.{VALUE_SHOWN_MAX}}{expected}"
-    return f"{one.started_ns / MS:.3f}-{end} {what}: {one.outcome} {one.result or ''}".strip()
+    return f"{one.started_ns / MS:.3f}-{end} {one.client} {what}: {one.outcome} {one.result or ''}".strip()

@@ -20,6 +20,7 @@ class Event:
         reads: it changes nothing.
         optional: it may have had no effect, even once it has ended.
         alike: events with the same one have the same effect, and differ only in when they began. None: it is unique.
+        closes: events without an end that cannot take effect after this one.
     """
 
     text: str
@@ -29,6 +30,7 @@ class Event:
     reads: bool = False
     optional: bool = False
     alike: Hashable = None
+    closes: "tuple[Event, ...]" = ()
 
 
 def explain(events: list[Event], start: State, searched_max: int) -> bool | None:
@@ -37,34 +39,35 @@ def explain(events: list[Event], start: State, searched_max: int) -> bool | None
     Source: Wing and Gong (1993), with the memory of Lowe (2017), and these shortcuts:
 
     * A read that holds goes first, since it changes nothing.
-    * Orders in which fewer unanswered requests count are tried first, so no state is visited again with more of them.
-    * Events that are alike count in the order in which they began. Of 30 unanswered increments, it only matters how
+    * Orders in which fewer unknown outcomes count are tried first, so no state is visited again with more of them.
+    * Events that are alike count in the order in which they began. Of 30 uncertain increments, it only matters how
       many took effect, which leaves 31 cases of a billion.
 
     The search stays short if effects return equal states wherever no response could tell them apart.
     """
     events = sorted(events, key=lambda event: event.began)
-    answered = sum(1 << at for at, event in enumerate(events) if event.ended != FOREVER)
+    completed = sum(1 << at for at, event in enumerate(events) if event.ended != FOREVER)
+    closed = {event: sum(1 << events.index(other) for other in event.closes) for event in events if event.closes}
     seen: dict[tuple[int, State], list[int]] = {}
     queue = deque([(0, start)])
     for _ in range(searched_max):
         if not queue:
             return False
         done, values = queue.pop()
-        if done & answered == answered:
+        if done & completed == completed:
             return True
-        visits = seen.setdefault((done & answered, values), [])
+        visits = seen.setdefault((done & completed, values), [])
         if any(earlier & done == earlier for earlier in visits):
             continue
         visits.append(done)
         first, end = _candidates(events, done)
         moves = [(bit, event, event.effect(values)) for bit, event in first]
-        if reads := sum(bit for bit, event, after in moves if event.reads and after is not None):
+        if reads := sum(bit for bit, event, after in moves if event.reads and not event.closes and after is not None):
             queue.append((done | reads, values))
             continue
         for bit, event, after in reversed(moves):
             if after is not None:
-                (queue.append if bit & answered else queue.appendleft)((done | bit, after))
+                (queue.append if bit & completed else queue.appendleft)((done | bit | closed.get(event, 0), after))
             if event.optional and event.ended == end != FOREVER:
                 queue.append((done | bit, values))
     return None

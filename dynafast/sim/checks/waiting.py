@@ -1,16 +1,21 @@
-"""Checks that no call keeps waiting for the other side of a split, once the nodes have noticed it.
+"""Checks which calls wait for the other side of a split.
+
+A call that begins after the nodes have noticed the split does not, unless its client has sent a write there. Nor does
+an increment of a counter, since others wait behind it. A call that has begun before does not give up early.
 
 Most faults of a run end sooner than a call's timeout, so they cannot show that. This check therefore splits a converged
 cluster, and keeps it split. Calls of every kind begin around that moment, with a long timeout.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
 from random import Random
 from typing import Any
 
+from dynafast._ext.client.messages import Request
+from dynafast.client.calls import Call, CallSteps
 from dynafast.client.calls.items import Items
 from dynafast.client.counters import calls
 from dynafast.client.counters.layout import Series
@@ -26,7 +31,6 @@ from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep
 INVARIANT = "split-ends-calls"
 LIMIT_NS = 2 * SECOND
 TIMEOUT_MS = 30_000
-SHARE = 0.3  # of the runs with faults
 ADD = "counter add"
 
 # Distance adds to the limit, since a client takes several round trips to tell a silent node from a distant one.
@@ -39,26 +43,28 @@ class WatchedCall:
 
     kind: str
     caller: str
+    key: bytes
     began_ns: int
     ended_ns: int | None = None
     error: DynafastError | None = None
 
 
-def check_drawn_split(sim: SimulatedCluster) -> None:
-    """Let the seed decide whether and where to split a cluster. No other check of a run can follow this."""
-    rng = sim.world.random("last split")
-    machines = sorted({_machine(host) for host in sim.hosts})
-
-    # Workloads account for every key.
-    if sim.options.weights and not sim.options.workloads and len(machines) > 1 and rng.random() < SHARE:
-        chosen = rng.sample(machines, rng.randrange(1, len(machines)))
-        sim.histories = []
-        check_split(sim, [host for host in sim.hosts if _machine(host) in chosen], rng)
-
-
 def check_split(sim: SimulatedCluster, near: Sequence[Host], rng: Random, *, keys: int = 2) -> None:
     """Cut some hosts off while their clients call each verb on so many *keys*, and check when the calls end."""
     _LastingSplit(sim, near, rng, keys).run()
+
+
+class _WatchedProgram(Program):
+    """A program that remembers where it has sent writes."""
+
+    def __init__(self, sim: SimulatedCluster, name: str, region: int) -> None:
+        super().__init__(sim, f"{name} in a split", timeout_ms=TIMEOUT_MS, region=region)
+        self.writes: set[tuple[object, str]] = set()  # keys and addresses
+
+    def sending(self, request: Request, address: str) -> None:
+        """See `Program`."""
+        if request.op == Op.PUT or (request.op == Op.CHANGE and request.fields[1] != "get"):
+            self.writes.add((request.fields[0], address))
 
 
 class _LastingSplit:
@@ -70,9 +76,8 @@ class _LastingSplit:
         self._near = near
         self._far = [host for host in sim.hosts if host not in near]
         self._region = rng.choice(near).region
-        options = sim.options
         self._keys = [b"split-%d" % number for number in range(keys)]
-        self._trip_ns = 2 * ((options.distance_ms + options.client_distance_ms) * MS + options.latency_us * US)
+        self._trip_ns = trip_ns(sim)
         self._calls: list[WatchedCall] = []
 
     def run(self) -> None:
@@ -82,6 +87,7 @@ class _LastingSplit:
             self._call_each(program, spread_ns=0)
         sim.wait(self._open_call, invariant=INVARIANT)
         self._calls.clear()
+        idle.writes.clear()
 
         # Some of these calls are in flight when the split begins, and the others begin before it is noticed.
         self._call_each(busy, spread_ns=4 * self._trip_ns)
@@ -91,23 +97,26 @@ class _LastingSplit:
         for one, other in pairs:
             sim.network.block(one, other)
             sim.network.block(other, one)
+        split_ns = sim.world.now
         self._call_each(busy, spread_ns=500 * MS)
         self._call_each(everywhere, spread_ns=500 * MS)
-        self._send_unstamped()
         sim.wait(self._unnoticed, invariant=INVARIANT, every_ns=20 * MS)
 
+        sim.world.run(sim.world.now + 2 * self._trip_ns + 5 * MS)
         self._call_each(idle, spread_ns=0)
-        sim.world.run(sim.world.now + MS)
-        sim.wait(self._open_call, LIMIT_NS + TRIPS * self._trip_ns, INVARIANT, every_ns=20 * MS)
+        self._send_unstamped()
+        sim.world.run(sim.world.now + LIMIT_NS + TRIPS * self._trip_ns)
+        self._check_ended(idle, may_wait=(busy, everywhere))
         self._check_increments(everywhere)
+        self._check_patience(split_ns)
         for program in programs:
             program.stop()
         for one, other in pairs:
             sim.network.unblock(one, other)
             sim.network.unblock(other, one)
 
-    def _program(self, name: str) -> Program:
-        program = Program(self._sim, f"{name} in a split", timeout_ms=TIMEOUT_MS, region=self._region)
+    def _program(self, name: str) -> _WatchedProgram:
+        program = _WatchedProgram(self._sim, name, self._region)
         network = self._sim.network
         network.locate(name, network.region(next(host.name for host in self._near if host.region == self._region)))
         program.place = name
@@ -115,9 +124,10 @@ class _LastingSplit:
 
     def _call_each(self, program: Program, *, spread_ns: int) -> None:
         for key in self._keys:
-            for kind, begin in _verbs(program.place.encode() + key).items():
+            own = program.place.encode() + key
+            for kind, begin in verbs(own).items():
                 delay_ns = self._rng.randrange(spread_ns + 1)
-                watched = WatchedCall(kind, program.place, self._sim.world.now + delay_ns)
+                watched = WatchedCall(kind, program.place, _key_of(own, kind), self._sim.world.now + delay_ns)
                 self._calls.append(watched)
                 program.spawn(self._watch(program, begin, watched))
 
@@ -138,7 +148,7 @@ class _LastingSplit:
                 Op.CHANGE: [key, "add", 1, self._rng.randbytes(16), options],
             }
             for op, fields in requests.items():
-                watched = WatchedCall(f"{op.name} without a timestamp", host.name, self._sim.world.now)
+                watched = WatchedCall(f"{op.name} without a timestamp", host.name, key, self._sim.world.now)
                 self._calls.append(watched)
                 OperatorRequest(self._sim, host, op, fields, partial(self._responded, watched))
 
@@ -155,9 +165,21 @@ class _LastingSplit:
     def _open_call(self) -> str | None:
         return next((f"a {one.kind} of {one.caller} waits" for one in self._calls if one.ended_ns is None), None)
 
+    def _check_ended(self, idle: _WatchedProgram, may_wait: Sequence[Program]) -> None:
+        sent_across = {key for key, address in idle.writes if any(host.address == address for host in self._far)}
+        for one in self._calls:
+            is_early = any(one.caller == program.place for program in may_wait)
+            if one.ended_ns is None and (one.kind == ADD or not (is_early or one.key in sent_across)):
+                raise ViolationError(INVARIANT, f"a {one.kind} of {one.caller} waits")
+
+    def _check_patience(self, split_ns: int) -> None:
+        for one in self._calls:
+            if one.error is not None and one.kind != ADD and one.began_ns <= split_ns:
+                raise ViolationError(INVARIANT, f"a {one.kind} of {one.caller} gives up early: {one.error}")
+
     def _check_increments(self, everywhere: Program) -> None:
         """A counter needs only W hosts, even for a put that was in flight. Other writes may stay uncertain."""
-        hosts = {_machine(host) for host in self._near if host.region == self._region}
+        hosts = {machine_of(host) for host in self._near if host.region == self._region}
         if len(hosts) < self._sim.options.w:
             return
         for one in self._calls:
@@ -165,25 +187,35 @@ class _LastingSplit:
                 raise ViolationError(INVARIANT, f"a {ADD} of {one.caller} fails with {len(hosts)} hosts: {one.error}")
 
 
-def _machine(host: Host) -> str:
+def trip_ns(sim: SimulatedCluster) -> int:
+    """Return about how long the longest round trip takes."""
+    options = sim.options
+    return 2 * ((options.distance_ms + options.client_distance_ms) * MS + options.latency_us * US)
+
+
+def machine_of(host: Host) -> str:
     """Return the name that the workers of one machine share."""
     return host.node.cluster.own.host
 
 
-def _verbs(key: bytes) -> dict[str, Begin]:
-    """Return a call of each kind that takes its own way through the client or the nodes."""
-    series = Series(key + b"/counter")
-    return {
-        "get": lambda call: call.get(key),
-        "strict get": lambda call: call.get(key, sloppy=False),
-        "put": lambda call: call.put(key + b"/put", b""),
-        "overwrite": lambda call: call.put(key, b"", overwrite=True),
-        "update": lambda call: call.update(key + b"/update", lambda _old: b""),
-        "delete": lambda call: call.delete(key + b"/delete"),
-        "range": lambda call: call.range_page(Items(key, atomic=False), None),
-        "atomic get": lambda call: call.change(key, "get", None, {}, timeout=None),
-        "atomic increment": lambda call: call.change(key, "add", 1, {}, timeout=None),
-        "scan": lambda call: call.keys(key, None, r=None, timeout=None),
-        "status": lambda call: call.status(),
-        ADD: lambda call: calls.add(call, series, 1, {}),
+def _key_of(stem: bytes, kind: str) -> bytes:
+    return stem + b"/" + kind.encode()
+
+
+def verbs(stem: bytes) -> dict[str, Begin]:
+    """Return a call of each kind that takes its own way through the client or the nodes. Each has a key of its own."""
+    kinds: dict[str, Callable[[bytes, Call], CallSteps[Any]]] = {
+        "get": lambda key, call: call.get(key),
+        "strict get": lambda key, call: call.get(key, sloppy=False),
+        "put": lambda key, call: call.put(key, b""),
+        "overwrite": lambda key, call: call.put(key, b"", overwrite=True),
+        "update": lambda key, call: call.update(key, lambda _old: b""),
+        "delete": lambda key, call: call.delete(key),
+        "range": lambda key, call: call.range_page(Items(key, atomic=False), None),
+        "atomic get": lambda key, call: call.change(key, "get", None, {}, timeout=None),
+        "atomic increment": lambda key, call: call.change(key, "add", 1, {}, timeout=None),
+        "scan": lambda key, call: call.keys(key, None, r=None, timeout=None),
+        "status": lambda _key, call: call.status(),
+        ADD: lambda key, call: calls.add(call, Series(key), 1, {}),
     }
+    return {kind: partial(begin, _key_of(stem, kind)) for kind, begin in kinds.items()}

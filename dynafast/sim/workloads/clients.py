@@ -403,6 +403,7 @@ class Client(Program):
         """Carry out an operation on an atomic key. If it expects a value, that is the one last seen."""
         rng = self._wishes
         known = self._versions.get(history.key)
+        operation.client = self.name
         history.begin(operation)
         self._expiring = operation if operation.ttl_ns else None
         call = Call(self.core, self, _union)
@@ -427,6 +428,8 @@ class Client(Program):
                 operation.ended_ns, operation.outcome = self.now, "conflict"
             elif operation.kind == "get" or not isinstance(error, WriteUncertainError):
                 history.operations.remove(operation)  # nothing was done, so no later response may need it
+            else:
+                operation.given_up_ns = self.now
             self._versions.pop(history.key, None)
             yield Sleep(self._rng.randrange(1, FAILED_PAUSE_NS))
             return

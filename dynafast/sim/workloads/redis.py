@@ -10,9 +10,11 @@ from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.workloads.programs import Script, Sleep
 
 TIMEOUT_NS = 5 * SECOND
+PATIENT_NS = 8 * SECOND  # a client with this timeout outlasts that of the nodes
 POLL_NS = 5 * MS
 
 REPLY = re.compile(rb"^(?:[-+:]|\$-|\$\d+\r\n).*\r\n", re.MULTILINE)
+UNKNOWN = (b"-UNCERTAIN", b"-TIMEOUT")
 
 
 def encoded(words: Sequence[bytes]) -> bytes:
@@ -23,7 +25,8 @@ def encoded(words: Sequence[bytes]) -> bytes:
 class RedisConnection(Owner):
     """Sends one command or pipeline at a time to a machine. Replies must be single values without line breaks."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, timeout_ns: int = TIMEOUT_NS) -> None:
+        self.timeout_ns = timeout_ns
         self.place = REDIS_CLIENTS
         self.is_open = True
         self._world, self._network = host.world, host.network
@@ -39,7 +42,7 @@ class RedisConnection(Owner):
     def pipeline(self, commands: Sequence[Sequence[bytes]]) -> Script[list[bytes] | None]:
         """Send several commands at once, and return their replies, or None as `command` does."""
         request = b"".join(map(encoded, commands))
-        deadline_ns = self._world.now + TIMEOUT_NS
+        deadline_ns = self._world.now + self.timeout_ns
         self._input = b""
         while self.is_open and self._world.now < deadline_ns:
             if request and self._end is not None:
