@@ -16,10 +16,12 @@ from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.explore.clients import TrialClient
 from dynafast.sim.explore.cluster import Cluster
 from dynafast.sim.explore.history import DAY_S, History, LastRead, Read, Shown, TrialWrite
-from dynafast.sim.explore.schedule import LAST_READER, Begin, Setup
+from dynafast.sim.explore.schedule import LAST_READER, Begin, Setup, number_of
+from dynafast.sim.explore.wires import Receiver, Wire
 from dynafast.sim.machines.world import EPOCH_MS, MS
 from dynafast.sim.workloads.programs import waits
-from dynafast.sim.workloads.redis import REPLY, encoded
+from dynafast.sim.workloads.redis import REPLY, UNKNOWN, encoded
+from dynafast.sim.workloads.redis_atomic import AtomicCommand
 
 QUORUM = 2
 
@@ -28,13 +30,32 @@ Steps = Generator[Any, Any, Any]
 
 @dataclass(slots=True)
 class Scene:
-    """What the calls of one trial share. *writes* has each write by its id, or by its value if a node chose the id."""
+    """What the calls of one trial share.
+
+    Attributes:
+        writes: each write by its id, or by its value if a node chose the id.
+        busy: the callers who wait for the end of a call.
+    """
 
     cluster: Cluster
     setup: Setup
     key: bytes
     history: History
     writes: dict[object, TrialWrite] = field(default_factory=dict)
+    busy: set[str] = field(default_factory=set)
+
+    def end(self, begin: Begin, kind: str, outcome: str) -> None:
+        """Note the end of a call."""
+        self.busy.remove(begin.caller)
+        self.history.outcomes.append((kind, outcome))
+
+    def connect_redis(self, begin: Begin, receiver: Receiver) -> Wire:
+        """Open the connection of a Redis call, and return the wire for its commands."""
+        return self.cluster.connect(begin.client, self.node_of(begin), receiver, redis=True).requests
+
+    def node_of(self, begin: Begin) -> int:
+        """Return the node that a Redis call goes to."""
+        return begin.via[0] % len(self.cluster.machines) if begin.via else 0
 
 
 class LibraryCall:
@@ -49,7 +70,7 @@ class LibraryCall:
         self.is_writing = False
         self.has_lww = scene.setup.lww and begin.kind == "get" and begin.client != LAST_READER
         self.region = scene.setup.region_of(begin.via)
-        self.number = ord(begin.client) - ord("A") + 1
+        self.number = number_of(begin.client)
 
     def start(self) -> None:
         """Send the first request."""
@@ -71,7 +92,7 @@ class LibraryCall:
         else:
             outcome = "ok"
         self.ended(outcome)
-        self.scene.history.outcomes.append((self.begin.kind, outcome))
+        self.scene.end(self.begin, self.begin.kind, outcome)
 
     def steps(self, call: Call) -> Steps:
         """Make the call."""
@@ -88,6 +109,7 @@ class OrdinaryCall(LibraryCall):
     """A call on an ordinary key. Its requests are watched, since ``update`` and others do not return what they read."""
 
     _tickets: tuple[Ticket, ...] = ()  # of the latest request, and of the copies that it races
+    _left_behind: tuple[Ticket, ...] = ()  # on which earlier copies of the latest write may yet get their response
     _sent_ns = 0
     _write: TrialWrite | None = None  # the write that has no outcome yet
     _shown: Shown | None = None  # what the latest context stands for
@@ -118,6 +140,7 @@ class OrdinaryCall(LibraryCall):
     def sent(self, request: Request, ticket: Ticket) -> None:
         """See `LibraryCall`."""
         self._note_response()
+        self._left_behind += tuple(one.sequel for one in self._tickets if one.sequel is not None)
         self._tickets = (*(one for one in self._tickets if one.owner is not None), ticket)
         if len(self._tickets) == 1:  # else it is a hedge, and the first copy may still give the result
             self._sent_ns = self.scene.cluster.now_ns
@@ -125,16 +148,20 @@ class OrdinaryCall(LibraryCall):
         write = (self.scene.writes.get(request.fields[3]) or self._new_write(request)) if self.is_writing else None
         if self._write is not None and self._write is not write:
             self._write.refused = True  # an update begins again only if it has written nothing
+            self._left_behind = ()
         self._write = write
         if write is not None and request.repeat:
             write.retried = True
 
     def ended(self, outcome: str) -> None:
         """See `LibraryCall`."""
+        if outcome == "ok":
+            self._tickets += self._left_behind
         if outcome != "uncertain":  # the client can doubt a retry that a node has acknowledged
             self._note_response()
         if self._write is not None:
             self._write.refused = outcome != "uncertain"
+            self._write.given_up = self.scene.cluster.now_ns
 
     def _new_write(self, request: Request) -> TrialWrite:
         _, value, context, id = request.fields
@@ -153,6 +180,7 @@ class OrdinaryCall(LibraryCall):
             value=value if isinstance(value, bytes) else None,
             lag_ns=self.begin.away_ms * MS,
             has_wrong_time=self.begin.behind,
+            caller=self.begin.caller,
         )
         self.scene.history.writes.append(write)
         return write
@@ -207,11 +235,12 @@ class AtomicCall(LibraryCall):
     def _noted(self, kind: str, steps: Steps, value: bytes | None = None, *expected: bytes | None) -> Steps:
         """Take the steps of one operation, and enter it into the history unless it is refused."""
         cluster, operations = self.scene.cluster, self.scene.history.atomic
-        operations.append(operation := Operation(kind, cluster.now_ns, value, expected))
+        operations.append(operation := Operation(kind, cluster.now_ns, value, expected, client=self.begin.caller))
         self.is_writing = kind != "get"
         try:
             result = yield from steps
         except WriteUncertainError:
+            operation.given_up_ns = cluster.now_ns
             raise
         except DynafastError as error:
             if getattr(error, "code", None) != "conflict":
@@ -237,8 +266,7 @@ class RedisCall:
         self._writes: dict[int, TrialWrite] = {}  # by their place in the pipeline
         self._replies: list[bytes] = []
         pipeline = b"".join(encoded(self._command(place)) for place in range(len(self._verbs)))
-        node = begin.via[0] % len(scene.cluster.machines) if begin.via else 0
-        scene.cluster.connect(begin.client, node, self._receive, redis=True).requests.send(pipeline)
+        scene.connect_redis(begin, self._receive).send(pipeline)
 
     def _name(self, place: int) -> str:
         return self._begin.client + (str(place + 1) if place else "")
@@ -251,6 +279,7 @@ class RedisCall:
             write = TrialWrite(self._name(place), self._began_ns, overwrite=True, delete=verb == "del")
             write.region = scene.setup.region_of(self._begin.via)
             write.follows = tuple(self._writes.values())
+            write.caller = self._begin.caller
             self._writes[place] = write
             scene.history.writes.append(write)
             if verb == "set":
@@ -266,7 +295,7 @@ class RedisCall:
         if len(self._replies) == len(self._verbs):
             has_failed = any(reply.startswith(b"-") for reply in self._replies)
             kind = "redis-pipeline" if self._begin.then else self._begin.kind
-            self._scene.history.outcomes.append((kind, "uncertain" if has_failed else "ok"))
+            self._scene.end(self._begin, kind, "uncertain" if has_failed else "ok")
 
     def _note(self, place: int, reply: bytes) -> None:
         scene, cluster = self._scene, self._scene.cluster
@@ -275,6 +304,8 @@ class RedisCall:
             write.retried = cluster.is_disturbed  # a node that has lost a peer may have retried for the client
             if reply in (b"+OK\r\n", b":1\r\n"):  # a DEL that counts 0 may or may not have written
                 write.acked, write.strict = cluster.now_ns, strict
+            elif reply.startswith(UNKNOWN):
+                write.given_up = cluster.now_ns
         if reply.startswith((b"$", b":0")):
             read = Read(f"the {self._verbs[place].upper()} {self._name(place)}", self._began_ns, cluster.now_ns, {})
             read.strict = strict
@@ -283,3 +314,25 @@ class RedisCall:
             read.precedes = tuple(write for at, write in self._writes.items() if at > place)
             value = None if reply.startswith((b"$-1", b":0")) else reply.split()[-1]
             scene.history.last_reads.append(LastRead(read, value))
+
+
+class AtomicRedisCall:
+    """A Redis command on an atomic key. Its number is as for an `AtomicCall`."""
+
+    def __init__(self, scene: Scene, begin: Begin) -> None:
+        self._scene, self._begin = scene, begin
+        self._command = AtomicCommand(
+            scene.history.atomic,
+            begin.kind.removeprefix("redis-"),
+            scene.key,
+            1 << 2 * number_of(begin.client),
+            Operation("", scene.cluster.now_ns, client=begin.caller, sender=scene.node_of(begin)),
+        )
+        scene.connect_redis(begin, self._receive).send(encoded([b"SELECT", b"1"]) + encoded(self._command.words))
+        self._replies: list[bytes] = []
+
+    def _receive(self, data: bytes) -> None:
+        self._replies += REPLY.findall(data)
+        if len(self._replies) == 2:
+            outcome = self._command.end(self._replies[1], self._scene.cluster.now_ns)
+            self._scene.end(self._begin, self._begin.kind, outcome)

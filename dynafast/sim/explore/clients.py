@@ -64,7 +64,7 @@ class _TrialCore(Core):
 
 
 class TrialClient:
-    """A client that makes one call in each trial. Its connections open at once, and last from trial to trial.
+    """A client that makes one call at a time. Its connections open at once, and last from trial to trial.
 
     To give it an outdated ring, the shell changes which of the *nodes* is behind each address.
 
@@ -96,7 +96,7 @@ class TrialClient:
         """Begin a call. *script* yields what it waits for, and *ids* seeds its write ids."""
         core, machines = self.core, self._cluster.machines
         order = [node for node in dict.fromkeys([*begin.via, *self._known]) if node in self._known]
-        if begin.away_ms or core.away_ms:
+        if (begin.away_ms or core.away_ms) and not begin.resumes:
             core.away_ms = begin.away_ms
             core.disconnect("the client has moved")
             self._perform_effects()
@@ -104,13 +104,17 @@ class TrialClient:
             for address in self._addresses:
                 core.link(address)
             self._perform_effects()
-        self._nodes = dict(zip(self._addresses, order, strict=True))
-        self._links = {self._nodes[link.address]: link for link in self._links.values()}
+
+        # A client that continues still has messages in flight, so its addresses keep their nodes.
+        if not begin.resumes:
+            self._nodes = dict(zip(self._addresses, order, strict=True))
+            self._links = {self._nodes[link.address]: link for link in self._links.values()}
         core.hedging.budget = 0
-        core.random.seed(ids << 8 | ord(self._name))
+        core.random.seed(ids << 8 | ord(begin.client))
         time_ms = EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS
-        with core.in_the_past():
-            core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind - begin.away_ms))
+        if not begin.resumes:
+            with core.in_the_past():
+                core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind - begin.away_ms))
         self._rank = from_ms(EPOCH_MS + self._cluster.now_ns // MS + AHEAD_MS) if begin.ahead else 0
         core.on_send, self._script, self._is_rankless = on_send, script, begin.rankless
         self._resume()

@@ -25,6 +25,8 @@ class TrialWrite:
         lag_ns: by how much the time of its client has lagged. A TTL counts from that time.
         has_wrong_time: its client has missed a step of the cluster's time.
         follows: the writes before it in its Redis pipeline.
+        caller: the letter of the first call of its client.
+        given_up: when that client was told that the outcome is unknown.
     """
 
     name: str
@@ -44,6 +46,8 @@ class TrialWrite:
     lag_ns: int = 0
     has_wrong_time: bool = False
     follows: "tuple[TrialWrite, ...]" = ()
+    caller: str = ""
+    given_up: int = FOREVER
 
     @property
     def days(self) -> int:

@@ -5,7 +5,8 @@ One overwrite among them is the *winner*, unless there is none. The read must sh
 before the winner, and that nobody has replaced. One order of the writes must explain all reads in this way.
 
 In that order, a write comes after those that it has seen. It also comes after a write that was acknowledged before it
-began, if the gap exceeds the error of the clocks, or if both are strict and one of them is an overwrite.
+began, if the gap exceeds the error of the clocks, or if both are strict and one of them is an overwrite. And an
+overwrite comes after the writes that its client has given up.
 
 Two plain puts have no other order, even if one was acknowledged before the other began. They are siblings, and neither
 asks the replicas about the other. So an overwrite that is concurrent with both may replace either one alone.
@@ -20,7 +21,7 @@ from collections.abc import Iterable, Iterator
 from itertools import combinations
 from typing import NamedTuple
 
-from dynafast.sim.checks.atomic import describe, linearizable
+from dynafast.sim.checks.atomic import COMES_LATER, describe, has_late_change, linearizable
 from dynafast.sim.checks.excuses import Excuse
 from dynafast.sim.checks.orders import FOREVER
 from dynafast.sim.explore.history import History, LastRead, Read, TrialWrite, names
@@ -54,7 +55,8 @@ def judge(history: History) -> Finding | None:
     if history.atomic:
         if linearizable(history.atomic):
             return None
-        return Finding("not-linearizable", "; ".join(map(describe, history.atomic)))
+        name = COMES_LATER if has_late_change(history.atomic) else "not-linearizable"
+        return Finding(name, "; ".join(map(describe, history.atomic)))
     finding = _Oracle(history, ()).judge()
     if finding is None:
         return None
@@ -89,6 +91,7 @@ class _Oracle:
             seen = [one for one in write.saw or () if one in self.order]
             ended = [one for one in self.order if one.acked < write.began or one in write.follows]
             earlier = seen + [one for one in ended if self._is_ordered(one, write)]
+            earlier += [one for one in self.order if self._is_given_up_before(one, write)]
             self.ancestors[write] = _with_earlier(seen, self.ancestors)
             self.order[write] = _with_earlier(earlier, self.order)
 
@@ -99,6 +102,10 @@ class _Oracle:
         if self._is_clearly_later(second, first):
             return True
         return _quorums_meet(first, second) and (first.overwrite or second.overwrite)
+
+    def _is_given_up_before(self, first: TrialWrite, second: TrialWrite) -> bool:
+        """Whether *second* is an overwrite that a client has made after it had given up *first*."""
+        return second.overwrite and second.caller == first.caller and second.began - first.given_up > self.rank_error_ns
 
     def _is_clearly_later(self, second: TrialWrite, first: TrialWrite) -> bool:
         """Whether any clock must put *second* after *first*."""

@@ -18,6 +18,7 @@ BLIND_KINDS = ("put", "overwrite", "put-twice")
 READING_KINDS = ("get", "replace", "update", "remove", "delete", "touch")
 REDIS_COMMANDS = ("get", "set", "del")
 REDIS_KINDS = tuple(f"redis-{command}" for command in REDIS_COMMANDS)
+ATOMIC_REDIS_KINDS = ("redis-read", "redis-put", "redis-take", "redis-add", "redis-lock")
 ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add", "atomic-lock")
 
 _EVENT = re.compile(
@@ -84,6 +85,17 @@ class Begin(NamedTuple):
     behind: bool = False  # the client's time lags by `BEHIND_MS`, as if it had missed a step of the cluster's time
     away_ms: int = 0  # the client's time lags by so much, because that is how long responses have taken to reach it
     then: tuple[str, ...] = ()  # the Redis commands that follow the first one in its pipeline
+    resumes: int = 0  # the number of an earlier call, which has ended, and whose client makes this one too
+
+    @property
+    def caller(self) -> str:
+        """The letter of the first call of its client."""
+        return chr(ord("A") + self.resumes - 1) if self.resumes else self.client
+
+    @property
+    def is_redis(self) -> bool:
+        """Whether it goes to the Redis port."""
+        return self.kind.startswith("redis-")
 
     def __str__(self) -> str:
         return ",".join([f"{self.client}:{self.kind}", *_options(self)])
@@ -113,6 +125,11 @@ class Schedule(NamedTuple):
         except ValueError as error:
             raise ConfigError(f"invalid schedule at {word!r}: {error}") from None
         return cls(setup, tuple(steps))
+
+
+def number_of(client: str) -> int:
+    """Return the number of a call: that of ``A`` is 1."""
+    return ord(client) - ord("A") + 1
 
 
 def _options(fields: Setup | Begin) -> list[str]:
@@ -184,5 +201,5 @@ def _parse_begin(word: str, setup: Setup) -> Begin:
 def kinds_for(setup: Setup) -> tuple[str, ...]:
     """Return the kinds of call that the key of *setup* takes."""
     if setup.atomic:
-        return ATOMIC_KINDS
+        return ATOMIC_KINDS + (() if setup.item else ATOMIC_REDIS_KINDS)
     return BLIND_KINDS + READING_KINDS + (() if setup.item else REDIS_KINDS)

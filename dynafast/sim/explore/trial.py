@@ -11,7 +11,7 @@ from dynafast._ext.keys import item_key
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.explore.calls import AtomicCall, LibraryCall, OrdinaryCall, RedisCall, Scene
+from dynafast.sim.explore.calls import AtomicCall, AtomicRedisCall, LibraryCall, OrdinaryCall, RedisCall, Scene
 from dynafast.sim.explore.clients import TrialClient
 from dynafast.sim.explore.cluster import Cluster
 from dynafast.sim.explore.history import History
@@ -22,7 +22,6 @@ from dynafast.sim.explore.schedule import (
     AHEAD_MS,
     LAST_LWW_READER,
     LAST_READER,
-    REDIS_KINDS,
     REPLICAS,
     Begin,
     Schedule,
@@ -82,7 +81,7 @@ class Trial:
         self.calls: dict[str, LibraryCall] = {}
         self.collected = self.is_sound = False
         self._scene = Scene(self.cluster, setup, key, self.history)
-        self._begun: set[str] = set()
+        self._begun: dict[str, Begin] = {}
         self._steps: list[Step] = []
         self._step_ns = max(1, setup.step_us) * US
         self._steps_left = STEPS_MAX
@@ -98,6 +97,10 @@ class Trial:
     def is_waiting(self) -> bool:
         """Whether a call has not ended yet."""
         return len(self.history.outcomes) < len(self._begun)
+
+    def has_ended(self, begin: Begin) -> bool:
+        """Whether the client of a call that has begun waits for nothing."""
+        return begin.caller not in self._scene.busy
 
     def run(self, steps: Iterable[Step]) -> list[Finding]:
         """Take the steps, end all faults, read the key a last time, and return what the checks find."""
@@ -147,13 +150,20 @@ class Trial:
 
     def _is_possible(self, step: Step) -> bool:
         if isinstance(step, Begin):
-            return step.client not in self._begun
+            return step.client not in self._begun and (not step.resumes or self._may_resume(step))
         if step in self.cluster.busy:
             return True
         verb, _, argument = step.partition(":")
         if verb in ("drop", "hedge"):
             return argument in self.calls and self.calls[argument].client.wait is not None
         return verb in ("wait", "gc") or (argument != "" and int(max(argument)) < self.setup.nodes)
+
+    def _may_resume(self, begin: Begin) -> bool:
+        """Whether the earlier call of a client has ended, and was of the same sort and region."""
+        first = self._begun.get(begin.caller)
+        if first is None or first.resumes or begin.caller in self._scene.busy:
+            return False
+        return first.is_redis == begin.is_redis and self.setup.region_of(first.via) == self.setup.region_of(begin.via)
 
     def _take(self, step: Step) -> None:
         self._steps_left -= 1
@@ -173,14 +183,15 @@ class Trial:
                 self._log(line)
 
     def _begin(self, begin: Begin) -> None:
-        self._begun.add(begin.client)
+        self._begun[begin.client] = begin
+        self._scene.busy.add(begin.caller)
         if begin.ahead:
             self.history.rank_error_ns = AHEAD_MS * MS
-        if begin.kind in REDIS_KINDS:
-            RedisCall(self._scene, begin)
+        if begin.is_redis:
+            (AtomicRedisCall if self.setup.atomic else RedisCall)(self._scene, begin)
         else:
             kind = AtomicCall if self.setup.atomic else OrdinaryCall
-            client = self._rig.client(begin.client, self.setup.nodes_of(begin.via))
+            client = self._rig.client(begin.caller, self.setup.nodes_of(begin.via))
             self.calls[begin.client] = kind(self._scene, begin, client)
             self.calls[begin.client].start()
 
