@@ -43,10 +43,9 @@ def scan_without_the_seat_of_a_leaving_node(cluster: ScenarioCluster) -> None:
 def atomic_scan_at_a_stale_replica(cluster: ScenarioCluster) -> None:
     """One replica misses an atomic key, and then runs alone. It is a read quorum only for ordinary keys."""
     one, two, stale = cluster.hosts
-    cluster.take_down(stale)
+    cluster.cut_off([stale])
     cluster.expect(cluster.change(one, KEY, "set", b"value")[0] == Op.OK, "two replicas agree")
     cluster.kill(one, two)
-    cluster.start(stale)
     cluster.wait(NOTICED_S)
     cluster.expect(_scan(cluster, stale) == [], "ordinary keys can be listed")
     listings: list[dict[str, object]] = [{"prefix": ATOMIC_PREFIX}, {"atomic": True}, {"atomic": True, "r": 1}]
