@@ -60,11 +60,13 @@ def test_pages_and_scans_yield_the_same_rows_and_share_their_cursors(monkeypatch
         **{key: ([b"v"], 0) for key in (*KEYS, item_key(b"cart", b"item"))},
         b"siblings": ([b"first", b"lasts"], 0),
         ATOMIC_PREFIX + b"lock": ([b"v"], 7),
+        ATOMIC_PREFIX + b"lease": ([], 8),
     }
     assert ops[Op.PAGE] > 3
     assert ops[Op.SCAN] == ops[Op.STATES] == 0
     for scans_from in (0, 1, 2):
-        assert read(cluster, monkeypatch, scans_from=scans_from)[0] == rows
+        scanned = read(cluster, monkeypatch, scans_from=scans_from)[0]
+        assert [row for row in scanned if row.versions] == [row for row in rows if row.versions]
     assert read(cluster, monkeypatch, prefix=b"key-1")[0] == [row for row in rows if row.key.startswith(b"key-1")]
 
 

@@ -107,14 +107,15 @@ def test_a_node_with_a_full_disk_refuses_to_lead_changes_of_atomic_keys(monkeypa
     cluster = Cluster(3)
     clients = [cluster.client(number) for number in range(2)]
 
-    def change(number: int, id: int) -> list[Any]:
-        return clients[number].ask(Op.CHANGE, b"key", "add", 1, id.to_bytes(16, "big"), {})
+    def change(number: int, id: int, **options: int) -> list[Any]:
+        return clients[number].ask(Op.CHANGE, b"key", "add", 1, id.to_bytes(16, "big"), options)
 
     assert change(0, 1)[0] == Op.OK
     cluster.now_ns += 3_600_000_000_000
     with monkeypatch.context() as full:
         full.setattr(cluster.members[0].store, "_accept", refuse)
-        assert change(0, 2)[2] == "store-error"
+        # A change without a time would be retried at another node.
+        assert change(0, 2, time=cluster.members[0].node.cluster.clock.now())[2] == "store-error"
         assert change(1, 3)[2][0] == 2
     cluster.settle()
     assert change(0, 2)[2][0] == 3
