@@ -513,7 +513,7 @@ def single_voter_awaits_its_sync(cluster: ScenarioCluster) -> None:
         _count(cluster, host, b"counter") == 1 and _read(cluster, host, b"counter") == b"1", "the counter is 1"
     )
     host.slow = SLOW
-    cluster.expect(_count(cluster, host, b"counter") is None, "the change waits for the disk")
+    cluster.expect(_count_as_sender(cluster, host, b"counter") is None, "the change waits for the disk")
     cluster.expect(_read(cluster, host, b"counter") != b"2", "the read waits for the disk")
 
 
@@ -565,7 +565,7 @@ def epoch_rises_at_one_of_two(cluster: ScenarioCluster) -> None:
     replica = first.node.cluster.replica
     for turn in range(40):
         cluster.world.after(turn * MS // 10, lambda: replica.raise_epoch(replica.epoch + 1))
-        cluster.expect(_count(cluster, first, b"new-%d" % turn) == 1, "the change is done")
+        cluster.expect(_count_as_sender(cluster, first, b"new-%d" % turn) == 1, "the change is done")
         cluster.wait(0.01)
 
 
@@ -577,10 +577,15 @@ def _join(cluster: ScenarioCluster, host: Host, seed: Host) -> None:
     cluster.sim.welcome(host)
 
 
-def _count(cluster: ScenarioCluster, host: Host, key: bytes) -> object:
+def _count(cluster: ScenarioCluster, host: Host, key: bytes, **options: object) -> object:
     """Add 1 to a counter and return the sum; None if that has failed."""
-    answer = cluster.change(host, key, "add", 1)
+    answer = cluster.change(host, key, "add", 1, **options)
     return answer[2][0] if answer[0] == Op.OK else None
+
+
+def _count_as_sender(cluster: ScenarioCluster, host: Host, key: bytes) -> object:
+    """Do as `_count` with a timestamp. The node then neither retries the change, nor settles it with the next read."""
+    return _count(cluster, host, key, time=host.node.cluster.clock.now())
 
 
 def _read(cluster: ScenarioCluster, host: Host, key: bytes) -> object:
