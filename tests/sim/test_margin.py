@@ -10,6 +10,7 @@ from dynafast.core.gc import epochs
 from dynafast.core.gc.barrier import Barriers
 from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.membership.leave import Leave
+from dynafast.core.membership.milestones import Milestones
 from dynafast.core.transfer import receiver
 from dynafast.core.transfer.scheduler import Step
 from dynafast.core.transfer.sender import TransferSender
@@ -86,6 +87,10 @@ def join():
     stage = watched(nodes=3)
     stage.fill(20)
     stage.grow()
+
+
+def respond_at_once(_milestones, response, respond):
+    respond(response, None)
 
 
 def delete():
@@ -172,7 +177,7 @@ def test_an_injected_bug_is_noticed_at_its_step(run, bug, failure):
         (join, during(TransferSender, "_give", WITHOUT_SYNC), "promise-is-synced: .* responds to GIVE"),
         (join, during(TransferSender, "_give", around(ClusterState, "change_own", keep_the_seat)), "one-owner"),
         (join, instead(receiver, "steps", without_copying), "quorums-overlap: .* takes a seat"),
-        (delete, during(Barriers, "_handle_barrier", WITHOUT_SYNC), "promise-is-synced: .* responds to GC_BARRIER"),
+        (delete, instead(Milestones, "once_known", respond_at_once), "promise-is-synced: .* responds to GC_BARRIER"),
         (delete, around(epochs, "enter", stay_in_the_epoch), "collected-safely: .* would accept"),
         (delete, around(PageSteps, "ask", verify_alone), "collected-safely: .* has not verified"),
     ],

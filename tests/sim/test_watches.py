@@ -108,8 +108,8 @@ def ask_horizon():
     assert stage.ok(stage.hosts[0], Op.HORIZON)["time_ms"]
 
 
-def confirm_unmerged(_server, connection, id, request):
-    connection.reply(id, [1] * len(request.records))
+def confirm_unmerged(server, connection, id, request):
+    server.runner.when_synced(lambda: connection.reply(id, [1] * len(request.records)))
 
 
 def stream_nothing(_server, connection, id, _request):
