@@ -177,7 +177,7 @@ def test_an_injected_bug_is_noticed_at_its_step(run, bug, failure):
         (join, during(TransferSender, "_give", WITHOUT_SYNC), "promise-is-synced: .* responds to GIVE"),
         (join, during(TransferSender, "_give", around(ClusterState, "change_own", keep_the_seat)), "one-owner"),
         (join, instead(receiver, "steps", without_copying), "quorums-overlap: .* takes a seat"),
-        (delete, instead(Milestones, "once_known", respond_at_once), "promise-is-synced: .* responds to GC_BARRIER"),
+        (delete, instead(Milestones, "once_known", respond_at_once), "collected-safely: .* would accept"),
         (delete, around(epochs, "enter", stay_in_the_epoch), "collected-safely: .* would accept"),
         (delete, around(PageSteps, "ask", verify_alone), "collected-safely: .* has not verified"),
     ],
