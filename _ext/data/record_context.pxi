@@ -2,7 +2,7 @@
 
 from dynafast.errors import BadContextError
 
-from libc.string cimport memmove
+from libc.string cimport memcpy, memmove
 
 from dynafast._ext.codec cimport BYTES, HEAD_MAX, decode_item, head_at, load_be, reserve, store_be
 from dynafast._ext.xxh3 cimport hash_bytes, hash_under
@@ -47,15 +47,17 @@ cdef int put_sealed_context(Buffer out, Record record, bytes key, uint64_t seal,
     """Append a record's context as a client gets it: the entries, and the names of the writes that the client is shown.
 
     Layout: header, entries, names, checksum of all this and the key. The names of the versions' writes come first, the
-    newest ahead; some names of writes that those replaced follow. Hidden versions are covered, but not named. The very
-    first name is that of the newest value that has not expired by *now*: a touch with this context means that value.
+    newest ahead; some names of writes that those replaced follow. Hidden versions are covered, but not named.
+
+    A touch must know which values had not expired by *now*. So their names lead, and if the record has several
+    versions, the last of these names is repeated at the end. A repeated name means nothing to a put.
     """
     cdef Version earlier
     cdef const Version *newest[REPLACED_MAX]
-    cdef Py_ssize_t i, header, size, names = 0
+    cdef Py_ssize_t i, header, size, shown, names = 0
     cdef Rank floor
     cdef uint64_t top = 0, touched = 0
-    cdef bint is_named = False
+    cdef bint is_named = False, marks_shown = False
     cdef const Version *dot
     cdef int j, count = 0
     cdef uint8_t *to
@@ -68,8 +70,9 @@ cdef int put_sealed_context(Buffer out, Record record, bytes key, uint64_t seal,
         if not record.hidden(i):
             count = _newest_first(newest, count, &record.dots[i])
             names += 1
+            marks_shown |= record.dot_count > 1 and _is_live(dot, now)
     _add_earlier(&earlier, newest, count)
-    names += earlier.replaced_count
+    names += earlier.replaced_count + marks_shown
     floor = floor_of(record)
     header = NAMED_HEADER_SIZE if is_named else RANKED_HEADER_SIZE if floor.stamp or touched else HEADER_SIZE
     size = header + ENTRY_SIZE * record.entry_count + NAME_SIZE * names
@@ -107,32 +110,50 @@ cdef int put_sealed_context(Buffer out, Record record, bytes key, uint64_t seal,
     for i in range(earlier.replaced_count):
         store_be(at, earlier.replaced[i], NAME_SIZE)
         at += NAME_SIZE
-    if record.dot_count > 1:
-        _lead_with_shown(at - NAME_SIZE * names, names, record, now)
+    if marks_shown:
+        shown = _lead_with_shown(at - NAME_SIZE * (names - 1), names - 1, record, now)
+        memcpy(at, at - NAME_SIZE * (names - shown), NAME_SIZE)
+        at += NAME_SIZE
     store_be(at, _checksum(to, size, key, seal), SEAL_SIZE)
     out.size = at + SEAL_SIZE - out.data
     return 0
 
 
-cdef void _lead_with_shown(uint8_t *names, Py_ssize_t count, Record record, uint64_t now) noexcept:
-    """Move the name of the newest value that a client sees at *now* to the front of *names*."""
-    cdef const Version *shown = NULL
+cdef Py_ssize_t _lead_with_shown(uint8_t *names, Py_ssize_t count, Record record, uint64_t now) noexcept:
+    """Move the names of the values that a client sees at *now* to the front of *names*, and return their number."""
+    cdef Py_ssize_t i, shown = 0
+    cdef uint64_t name
+    for i in range(count):
+        name = load_be(names + NAME_SIZE * i, NAME_SIZE)
+        if _shows_write(record, name, now):
+            memmove(names + NAME_SIZE * (shown + 1), names + NAME_SIZE * shown, NAME_SIZE * (i - shown))
+            store_be(names + NAME_SIZE * shown, name, NAME_SIZE)
+            shown += 1
+    return shown
+
+
+cdef inline bint _shows_write(Record record, uint64_t name, uint64_t now) noexcept:
     cdef Py_ssize_t i
     for i in range(record.dot_count):
-        if (shown == NULL or record.dots[i].time >= shown.time) and _is_live(&record.dots[i], now):
-            if not record.hidden(i):
-                shown = &record.dots[i]
-    if shown == NULL:
-        return
-    for i in range(count):
-        if load_be(names + NAME_SIZE * i, NAME_SIZE) == write_name(shown.id):
-            memmove(names + NAME_SIZE, names, NAME_SIZE * i)
-            store_be(names, write_name(shown.id), NAME_SIZE)
-            return
+        if _is_live(&record.dots[i], now) and write_name(record.dots[i].id) == name and not record.hidden(i):
+            return True
+    return False
+
+
+cdef Py_ssize_t _shown_count(Record seen) noexcept:
+    """Return how many of a context's first names are those of values that came with it."""
+    cdef Py_ssize_t i, last
+    if seen.named is None:
+        return 0
+    last = PyBytes_GET_SIZE(seen.named) // NAME_SIZE - 1
+    for i in range(last, 0, -1):
+        if _name_at(seen.named, i - 1) == _name_at(seen.named, last):
+            return i
+    return 1
 
 
 cdef uint64_t shown_name(Record seen) noexcept:
-    """Return the name of the write whose value came with a context; 0 if the context has no names."""
+    """Return the name of the first write whose value came with a context; 0 if the context has no names."""
     return 0 if seen.named is None else _name_at(seen.named, 0)
 
 

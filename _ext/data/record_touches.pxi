@@ -13,10 +13,11 @@ cdef Record with_touch(Record record, Version *touch, Record seen, uint64_t sent
     cdef Record result = _copy(record)
     cdef const Version *newest = NULL
     cdef Version *dot
-    cdef Py_ssize_t i
+    cdef Py_ssize_t i, shown = _shown_count(seen)
+    touch.touched = max(sent, seen.seen_touch + 1)
     for i in range(result.dot_count):
         dot = &result.dots[i]
-        if _was_read(dot, seen, sent) and not _is_outranked(dot, _floor_holder(result)):
+        if _was_read(dot, seen, shown) and not _is_outranked(dot, _floor_holder(result)):
             newest = _newer(newest, dot)
             if _is_touched_later(touch, dot):
                 dot.touched, dot.expiry = touch.touched, touch.expiry
@@ -26,15 +27,17 @@ cdef Record with_touch(Record record, Version *touch, Record seen, uint64_t sent
     return result
 
 
-cdef inline bint _was_read(const Version *version, Record seen, uint64_t sent) noexcept:
-    """Whether a client with the context *seen* was shown a version's value.
+cdef inline bint _was_read(const Version *version, Record seen, Py_ssize_t shown) noexcept:
+    """Whether a version has a value, and its name is among the first *shown* ones of the context *seen*.
 
-    A context also covers values that had expired. It says only of its first name that the client was shown it, so any
-    other sibling counts if it was still valid when the touch was *sent*.
+    A context also covers values that had expired for its read. No clock can tell afterwards which those were.
     """
-    if write_name(version.id) == shown_name(seen):
-        return version.size >= 0
-    return _is_live(version, sent) and supersedes(seen, version)
+    cdef uint64_t name = write_name(version.id)
+    cdef Py_ssize_t i
+    for i in range(shown):
+        if _name_at(seen.named, i) == name:
+            return version.size >= 0
+    return False
 
 
 cdef bint has_expired_unseen(Record record, Record seen) noexcept:

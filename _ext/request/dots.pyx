@@ -127,9 +127,8 @@ cdef class DotIssuer:
         cdef Record record = None
         cdef uint64_t sent = min(options.sent or version.time, version.time)
         version.expiry = _expiry_of(version, options)
-        version.touched = max(sent + lag_of(self.table.clock), seen.seen_touch + 1)
         if covers_context(known, seen):     # else a value that has not arrived could pass for a replaced one
-            record = with_touch(known, version, seen, sent)
+            record = with_touch(known, version, seen, sent + lag_of(self.table.clock))
             if record is None and options.retry and not has_marker_of(known, shown_name(seen)):
                 # The value has been replaced since the first attempt.
                 version.actor, version.counter, record = write_name(version.id), 1, known

@@ -175,6 +175,13 @@ def test_a_touch_keeps_a_sibling_that_had_expired_for_its_read():
     assert replay(schedule) == []
 
 
+@pytest.mark.parametrize(("ttl_ms", "shown"), [(300, {"B", "C"}), (3000, {"A", "B", "C"})])
+def test_a_distant_client_touches_exactly_the_siblings_that_it_has_read(ttl_ms, shown):
+    """The timestamp of D's touch lags, so it comes before the end of A in either case."""
+    last = played(f"key A:put,ttl_ms={ttl_ms} B:put C:put D:touch,away_ms=300 wait:350").history.reads[-1]
+    assert {write.name: days for write, days in last.shown.items()} == dict.fromkeys(shown, 4)
+
+
 def test_updates_that_bypass_the_home_are_no_siblings():
     assert len(played("key C:update D:update,via=1/2").history.reads[-1].shown) == 1
 

@@ -193,10 +193,7 @@ class _Oracle:
         """Check that each value has the TTL of its write or of a touch, and not one that a touch has replaced."""
         for value, days in read.shown.items():
             touches = {touch: touch.saw[value] for touch in self.touches if touch.saw and value in touch.saw}
-
-            # A touch also extends a sibling that had expired for its read, if another touch has revived that one.
-            givers = self.touches if value.ttl_ns and touches else touches
-            if days != value.days and all(touch.days != days for touch in givers):
+            if days != value.days and all(touch.days != days for touch in touches):
                 return _finding("touch-misplaced", read, f"nobody gave {value.name} a TTL of {days} days")
             for touch, days_before in touches.items():
                 if days in (value.days, days_before) and days != touch.days and _must_see(read, touch):
