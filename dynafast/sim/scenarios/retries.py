@@ -1,7 +1,11 @@
 """Scenarios in which one write has several copies, or a copy outlives the write. Random seeds seldom find these."""
 
+from unittest.mock import patch
+
 from dynafast._ext.data.record import Record
+from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.protocol import Op
+from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.cluster import COLLECTED_S, KEY, ScenarioCluster
@@ -49,10 +53,13 @@ def hint_delivered_long_after_a_deletion(cluster: ScenarioCluster) -> None:
     cluster.part([three], [one, *fallbacks])
     cluster.wait(15)
     seen = cluster.put(one, KEY, b"deleted", w=3)
-    cluster.unite([three], [one])
-    cluster.wait(15)
-    cluster.put(one, KEY, None, seen, w=3, sloppy=False)
-    cluster.wait(2 * COLLECTED_S)
+
+    # GC waits while any two members cannot reach each other, so something else must hold the hint back.
+    with patch.object(HintedHandoff, "_advance", nothing):
+        cluster.unite()
+        cluster.wait(15)
+        cluster.put(one, KEY, None, seen, w=3, sloppy=False)
+        cluster.wait(2 * COLLECTED_S)
     cluster.expect(not cluster.outcome(KEY), "what was deleted stays deleted")
 
 
