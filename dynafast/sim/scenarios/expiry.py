@@ -108,7 +108,7 @@ def renewal_before_the_fence(cluster: ScenarioCluster) -> None:
     leader.slow = 400  # the replicas verify a while before the leader begins its barrier
     for host in cluster.hosts:
         host.node.runner.component(AntiEntropy)._next_ns = NEVER_NS
-    cluster.wait(2.15)
+    cluster.wait(2)
     _accept(cluster, last, state, b"renewed")
     cluster.wait(2)
     cluster.part([last])
