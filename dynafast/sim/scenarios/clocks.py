@@ -70,12 +70,19 @@ def most_clocks_step_forward(cluster: ScenarioCluster) -> None:
     """Most clocks step forward a day. All nodes follow, and a client that has not noticed still gets a real lock."""
     client = _User(cluster.sim, "user")
     client.change("add", 1, {})
+    before = cluster.sim.time
     for host in cluster.hosts[:3]:
         host.set_clock(86_400_000)
     cluster.wait(3)
     cluster.expect(all(_is_ahead(cluster, host) for host in cluster.hosts), "all nodes have stepped")
     client.change("set", b"held", HALF_HOUR)
     cluster.expect(client.change("get", None, {}) == b"held", "the lock is held")
+
+    # A client of release 0.5.0 gives its change no deadline, so only the change's age can make it late.
+    response = cluster.change(cluster.hosts[0], b"other", "set", b"held", time=before, **HALF_HOUR)
+    if response[2] != "late":
+        _, _, (value, *_) = cluster.change(cluster.hosts[0], b"other", "get")
+        cluster.expect(value == b"held", "the lock is held without a deadline too")
     check_recovered(cluster.sim)
 
 
