@@ -58,6 +58,7 @@ def page_meets_other_writes(pair: Pair) -> None:
 
     pair.wait(0.1)
     _between_steps(pair, restoring(KEY, LOCK), write)
+    pair.wait(0.5)  # a node reports a lowered rank at its next tick
     pair.has(pair.target, [b"restored", b"sibling"])
     pair.expect(_fence(pair, LOCK) == 9, "the fence stays")
 
