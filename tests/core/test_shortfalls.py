@@ -72,7 +72,7 @@ def refusals(member: Member, meanwhile: Callable[[], None]) -> list[list[Any]]:
 
 def assert_lacking(refused: list[Any]) -> None:
     message, details = refused
-    (have,) = (number for name, number in details.items() if name not in ("needed", "lacks", "scope"))
+    (have,) = (number for name, number in details.items() if name not in ("needed", "lacks", "scope", "moving"))
     assert details["needed"] > have, refused
     if message.startswith(
         "the write may or may not have been applied: "
