@@ -16,6 +16,7 @@ class Request:
     options: dict[str, object] | None
     timed: bool
     repeat: bool
+    settles: bool
     first_sent: int
     rank: int
     preferred: Request | None

@@ -8,7 +8,18 @@ May not: touch a socket, a clock or an event loop. All waiting goes through the 
 from collections import deque
 
 from dynafast._ext.client.arguments import as_value, ttl_ms
-from dynafast._ext.dynamodb.steps import Address, Follow, InTurn, Pause, Read, ReadAll, ReadRange, Start, Together, Write
+from dynafast._ext.dynamodb.steps import (
+    Address,
+    Follow,
+    InTurn,
+    Pause,
+    Read,
+    ReadAll,
+    ReadRange,
+    Start,
+    Together,
+    Write,
+)
 from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError
 from dynafast.limits import RANGE_MAX_COUNT

@@ -39,6 +39,7 @@ class MemoryBudget:
     @property
     def held(self) -> int: ...
 
+@disjoint_base
 class Handler(MemoryBudget):
     cut_off_ns: int
     @property
@@ -90,6 +91,8 @@ class Connection(MemoryAccount):
     filter: Any
     caller: Any
     def __init__(self, handler: Handler, node: _Node, *, hello: dict[str, object] | None = None) -> None: ...
+    @property
+    def cancelled(self) -> bool: ...
     @property
     def origin(self) -> Origin: ...
     @property
