@@ -47,6 +47,7 @@ class Server:
         member = member or Cluster(1, partitions=1, replicas=1, r=1, w=1).members[0]
         self.node, self.store = member.node, member.store
         self.syncs = 0
+        self._turned_ns = 0
         self.may_read = threading.Event()  # a slow disk: reads of it hang until this is set
         self.may_read.set()
         self.clients: list[Client] = []
@@ -61,7 +62,12 @@ class Server:
         self.sockets.listen(self.listener, self.node.accept)
 
     def _turn(self) -> None:
-        self.node.at(monotonic_ns(), time.time_ns() // 1_000_000)
+        """Tell the time. This node has no ticks, so a pause ends in steps, or it would count as a freeze."""
+        now_ns, wall_ms = monotonic_ns(), time.time_ns() // 1_000_000
+        for ago_ms in (600, 300, 0):
+            if (step_ns := now_ns - ago_ms * 1_000_000) >= self._turned_ns:
+                self.node.at(step_ns, wall_ms - ago_ms)
+        self._turned_ns = now_ns
 
     def _sync(self) -> int:
         self.before_sync()
