@@ -32,12 +32,13 @@ import dynafast
 names = [module.name for module in pkgutil.walk_packages(dynafast.__path__, "dynafast.")]
 extras = {"dynafast.celery", "dynafast.scripts.lua", "dynafast.scripts.cjson"}  # need Celery and lupa
 extras |= {name for name in names if name.startswith(("dynafast.copies.redis.", "dynafast.cli.redis_"))}  # redis-py
-extras |= {"dynafast.scripts.results", "dynafast.cli.gateway"}  # need lupa or orjson
+extras |= {"dynafast.scripts.results", "dynafast.scripts.sandbox", "dynafast.cli.gateway"}  # need lupa or orjson
 extras |= {name for name in names if name.startswith("dynafast.copies.") and ".table" in name}  # most need orjson
 extras |= {"dynafast.copies.backups.bucket", "dynafast.testing.fixtures"}  # need botocore and pytest
 extras |= {"dynafast.copies.backups.s3_client"}  # needs botocore
 extras |= {f"dynafast.sessions.{name}" for name in ("django", "flask", "starlette")}
-extras |= {f"dynafast.web.{name}" for name in "access app feed keys metrics responses search view".split()}
+web = "access app connections feed guard keys metrics queries responses search view"
+extras |= {f"dynafast.web.{name}" for name in web.split()}
 extras |= {"dynafast.tracing"}  # needs OpenTelemetry
 # These need the extra `dynamodb`.
 packages = ("dynafast._ext.dynamodb.", "dynafast.dynamodb.", "dynafast.http.", "dynafast.sim.dynamodb")
@@ -179,6 +180,7 @@ def test_wheel_runs_the_guide_to_benchmarks(home: Path, tmp_path: Path, *, tls: 
             commands.splitlines(), ["All requests succeeded", "met:", "Highest rate"], strict=True
         ):
             command = line.replace("127.0.0.1:7411", at) if "--at" in line else f"{line} {temporary}"
+            command = re.sub(r" --rate \d+", "", command)
             assert verdict in _call(*command.split(), *light, cwd=tmp_path, path=home / "bin")
     needed: dict[str, metadata.Distribution] = {}
     _closure("pytest", needed)
