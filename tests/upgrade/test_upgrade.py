@@ -127,6 +127,8 @@ def test_nodes_of_either_release_join_each_other_and_respond_to_the_upgrade_of_0
         cluster.wait_until_clean()
         assert [client.status(at=node.address)["format"] for node in cluster.nodes] == [5, 5, 5]
         assert client.sorted_map(b"cart").get(b"milk", r=3).value == b"1"
-        assert upgrade_with(earlier, old.address)[0] == 0
+        # The command's second request may go to any member, and a new one refuses it.
+        status, said = upgrade_with(earlier, old.address)
+        assert status == 0 or f"{old.name} runs an earlier release" in said, said
         status, said = upgrade_with(earlier, new.address)
         assert (status, f"{old.name} runs an earlier release" in said) == (4, True), said
