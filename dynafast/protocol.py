@@ -191,6 +191,8 @@ class Op(IntEnum):
     REPLACE = 53, "key digest flags round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
     GET_FOR_UPDATE = 62, "key options", Role.CLIENT | Role.PEER, Level.WRITE, Scope.KEY
     FEED = 54, "prefix position wait", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    KEPT_FEED = 171, "node prefix position", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    KEEP_LOG = 172, "node after entries restart", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     STATES = 55, "keys", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     CONFIRM = 56, "round rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SETTLE = 57, "keys", Role.PEER, Level.ADMIN, Scope.ALL_KEYS

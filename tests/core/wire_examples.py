@@ -72,6 +72,8 @@ def examples(cluster):
         (Op.LIST, [partition, key, b"k"]),
         (Op.PROMISE, ["time"]),
         (Op.FEED, [b"k", bytes(16), 0]),
+        (Op.KEPT_FEED, [other.id, b"k", bytes(16)]),
+        (Op.KEEP_LOG, [other.id, bytes(16), [[b"\1" * 16, bytes(8)]], False]),
         (Op.STATES, [[b"key"]]),
         (Op.CONFIRM, [0, [[key, 1], [key, record]]]),
         (Op.SETTLE, [[atomic]]),

@@ -2,13 +2,14 @@
 
 An acknowledged write is in the logs of `w` hosts, as the nodes report it: at most W, and at most a majority. So nothing
 is missed while fewer hosts than that have lost a log. A loss is forgiven once all other logs are read to heads that
-were fetched after it was learned.
+were fetched after it was learned. The log of a node that has left is not lost: a member keeps it until it is read.
 
 *Turns* order these events without a clock: the consumer numbers its polls.
 """
 
 from collections.abc import Hashable
 from dataclasses import dataclass
+from typing import Any
 from zlib import crc32
 
 from dynafast._ext.codec import dumps, loads
@@ -29,6 +30,7 @@ class Log:
         address, generation: where the member listens, according to that start of it; "": unknown.
         fresh: the last turn whose poll has returned a head that *position* has reached; 0: none.
         w: the write quorum that the member has reported last.
+        keeper, end: once the node has left, the id of the member that serves its log, and the log's last position.
     """
 
     host: str
@@ -37,6 +39,8 @@ class Log:
     generation: int = 0
     fresh: int = 0
     w: int = 0
+    keeper: bytes | None = None
+    end: bytes | None = None
 
     def rewind_if_unread(self) -> None:
         """Read the whole log of a member that has never responded. It is lost only if its beginning is trimmed.
@@ -50,8 +54,8 @@ class Place:
     """The state behind a cursor.
 
     Attributes:
-        logs: node id -> its log, for the members.
-        departed: the ids of the nodes that have left or were removed.
+        logs: node id -> its log, for the members, and for the nodes that have left until their logs are read.
+        departed: the ids of the other nodes that have left or were removed.
         losses: host -> the turn in which the loss of one of its logs was learned; until it is forgiven.
         w: the smallest write quorum under which undelivered writes may have been made.
         scan: the prefix and the cursor of the scan of existing data, until that ends.
@@ -107,11 +111,18 @@ class Place:
             and all(len(position) == len(LOG_START) for position in positions)
         )
 
-    def learn(self, members: list[list[object]], turn: int, *, new: bool) -> None:
+    def learn(self, response: dict[str, Any], turn: int, *, new: bool) -> None:
         """Take in the members that a poll has listed. *new*: no cursor has been handed out yet."""
-        for id, generation, host, address in members:
-            assert isinstance(id, bytes) and isinstance(generation, int) and isinstance(host, str)  # noqa: PT018
+        kept = {id: (keeper, end) for id, keeper, end in response.get("kept", ())}
+        for id, generation, host, address in response["members"]:
             if id in self.departed:
+                continue
+            if id in kept and not new:
+                log = self.logs.setdefault(id, Log(host, LOG_START))
+                keeper, log.end = kept[id]
+                # The responding node may not know yet that the keeper has left too.
+                if log.keeper is None or not self._has_left(keeper):
+                    log.keeper = keeper
                 continue
             if address is None:
                 self.departed.add(id)
@@ -122,6 +133,21 @@ class Place:
             log = self.logs.setdefault(id, Log(host, None if new else LOG_START))
             if generation >= log.generation:
                 log.host, log.address, log.generation = host, str(address), generation
+
+    def _has_left(self, id: bytes) -> bool:
+        return id in self.departed or (id in self.logs and self.logs[id].keeper is not None)
+
+    def address_of(self, log: Log) -> str:
+        """Return where a log is served; "": unknown."""
+        server = log if log.keeper is None else self.logs.get(log.keeper)
+        return "" if server is None else server.address
+
+    def close_finished(self) -> None:
+        """Forget the logs of nodes that have left, once all their entries are delivered."""
+        for id, log in list(self.logs.items()):
+            if log.end is not None and log.position == log.end:
+                del self.logs[id]
+                self.departed.add(id)
 
     def report(self, log: Log, w: int, turn: int) -> None:
         """Take in the write quorum that a member has reported."""

@@ -1,4 +1,4 @@
-"""Follows the log of every member.
+"""Follows the log of every member, and finishes those of nodes that have left.
 
 Each log has a reader, which repeats three steps:
 
@@ -8,6 +8,7 @@ Each log has a reader, which repeats three steps:
 3. *Advance*: once all keys of the poll are delivered, the log's position moves past them.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -37,12 +38,14 @@ class _Reader(Asker):
         position: the one that the log reaches with them.
         goal: the turn of a poll, and the head that it has returned; None once the log has reached that.
         turn: the turn in which the last request was sent.
+        server: the id of the node to which that was sent.
     """
 
     tags: dict[bytes, int | None] = field(default_factory=dict)
     position: bytes | None = None
     goal: tuple[int, bytes] | None = None
     turn: int = 0
+    server: bytes = b""
 
 
 class LogReaders:
@@ -73,7 +76,8 @@ class LogReaders:
         """Send the next request of each reader that can."""
         for id, log in self._place.logs.items():
             reader = self.readers.setdefault(id, _Reader())
-            if reader.ticket is not None or now < reader.due or not log.address:
+            address = self._place.address_of(log)
+            if reader.ticket is not None or now < reader.due or not address:
                 continue
             reader.keys = self._next_keys(reader)
             wait_ms = 0
@@ -82,13 +86,17 @@ class LogReaders:
             elif reader.tags or (self._place.is_new and log.fresh):
                 continue
             else:
-                wait_ms = WAIT_MS if log.fresh and reader.goal is None else 0
                 if self._existing and not self._place.is_new:
                     log.rewind_if_unread()
-                request = Request(Op.FEED, (self._prefix, log.position, wait_ms))
+                if log.keeper is None:
+                    wait_ms = WAIT_MS if log.fresh and reader.goal is None else 0
+                    request = Request(Op.FEED, (self._prefix, log.position, wait_ms))
+                else:
+                    request = Request(Op.KEPT_FEED, (id, self._prefix, log.position))
+            reader.server = log.keeper or id
             self.turn += 1
             reader.turn = self.turn
-            self._requests.send(reader, log.address, request, wait_ms)
+            self._requests.send(reader, address, request, wait_ms)
 
     def receive(self) -> bool:
         """Handle the requests that have ended. Return whether a log that has never reached its head has progressed.
@@ -101,6 +109,7 @@ class LogReaders:
                 is_awaited = not log.fresh
                 if self._requests.collect(reader, partial(self._take, id, log, reader)) and is_awaited:
                     has_progressed = True
+        self._place.close_finished()
         for id, reader in list(self.readers.items()):
             if id not in self._place.logs:
                 self._requests.end(self.readers.pop(id))
@@ -128,9 +137,9 @@ class LogReaders:
         response = self._requests.response(ticket)
         if isinstance(response, DynafastError):
             return response
-        if response.get("node") != id:
+        if response.get("node") != reader.server:
             if not keys:  # it may know where the member has gone
-                self._place.learn(checked_poll(response)["members"], self.turn, new=self._place.is_new)
+                self._place.learn(checked_poll(response), self.turn, new=self._place.is_new)
             return NotReachedError(f"another node listens at {ticket.link.address}")
         if keys:
             return self._take_states(id, reader, keys, states_in(response, keys))
@@ -147,7 +156,7 @@ class LogReaders:
         reader.position = response["position"]
         reader.goal = reader.goal or (reader.turn, response["head"])
         self._advance(id, reader)
-        place.learn(response["members"], self.turn, new=self._place.is_new)
+        place.learn(response, self.turn, new=self._place.is_new)
 
     def _take_states(self, id: bytes, reader: _Reader, keys: list[bytes], states: list[Any]) -> DynafastError | None:
         for key, state in zip(keys, states, strict=True):
@@ -175,11 +184,21 @@ def checked_poll(response: dict[str, Any]) -> dict[str, Any]:
     """Return a response to FEED. Raises PeerProtocolError if it is malformed."""
     match response:
         case {"lost": bool(), "position": bytes(), "head": bytes(), "keys": [*keys], "tags": [*tags], "w": int()}:
-            members = response.get("members")
-            listed = isinstance(members, list) and all(map(_is_member, members))
+            listed = _are_all(_is_member, response.get("members")) and _are_all(_is_kept, response.get("kept", []))
             if listed and len(keys) == len(tags) and set(map(type, keys)) <= {bytes}:
                 return response
     raise PeerProtocolError("a response to FEED is malformed")
+
+
+def _are_all(is_valid: Callable[[object], bool], rows: object) -> bool:
+    return isinstance(rows, list) and all(map(is_valid, rows))
+
+
+def _is_kept(row: object) -> bool:
+    match row:
+        case [bytes(), bytes(), bytes()]:
+            return True
+    return False
 
 
 def _is_member(row: object) -> bool:

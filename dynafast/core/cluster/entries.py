@@ -15,7 +15,7 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
 from dynafast.errors import PeerProtocolError
-from dynafast.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, EntryFields, StartFields, decode
+from dynafast.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, EntryFields, Heir, StartFields, decode
 from dynafast.protocol import GONE, Status
 
 INCARNATION_SIZE = 8
@@ -106,6 +106,8 @@ class Entry:
         earlier: the starts before this one, as the data directory had them.
         follows: the ids of the nodes with the name of this node's host that had gone when this node came to the host.
             None: unknown. A copy that was stored before release 0.5.0 lacks this field, so comparisons ignore it.
+        heir: who has taken the feed's log of a node that has left (`dynafast.core.feed.heirs`). Nodes of release 0.5.0
+            drop this field, so comparisons ignore it too.
     """
 
     id: bytes
@@ -121,6 +123,7 @@ class Entry:
     incarnation: bytes = b""
     earlier: tuple[Earlier, ...] = ()
     follows: tuple[bytes, ...] | None = field(default=None, compare=False)
+    heir: Heir | None = field(default=None, compare=False)
 
     @property
     def start(self) -> Start:
@@ -157,6 +160,8 @@ class Entry:
         }
         if self.follows is not None:
             fields["follows"] = list(self.follows)
+        if self.heir is not None:
+            fields["heir"] = list(self.heir)
         return fields
 
     @classmethod

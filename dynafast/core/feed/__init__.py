@@ -2,5 +2,6 @@
 
 * `log`: the keys that this node has written.
 * `polls`: serves that log to consumers, and trims it.
+* `heirs`: hands the log to another node before this one leaves.
 * `reads`: reads the states of those keys from a quorum.
 """

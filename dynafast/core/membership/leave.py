@@ -2,6 +2,7 @@
 
 A leaving node is no longer a target, so it gives its seats away as usual (`TransferSender`). `HintedHandoff` delivers
 the hints whose target can be reached. This task hands the other hints to another node, which responds after a sync.
+Its log of the change feed goes to an heir (`LogHandover`).
 When nothing is left, the node takes no more requests of clients, tells its peers that it has left, and ends.
 
 Until then the departure can be cancelled, which makes the node a target again. To its peers that is like a change of
@@ -19,6 +20,8 @@ from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.feed.heirs import LogHandover
+from dynafast.core.transfer.drop import Drop
 from dynafast.errors import DynafastError
 from dynafast.limits import TIMEOUT_DEFAULT_MS
 from dynafast.protocol import Status
@@ -69,6 +72,11 @@ class Leave(BackgroundTask):
         if any(cluster.view.own) or cluster.own_seats() or cluster.given or cluster.replica.hints.pending:
             self._empty_ns = None
             return
+        logs = self.runner.component(LogHandover)
+        heir = logs.heir()
+        # The heir reads the logged keys without this node's records, so all their replicas must have those.
+        if logs.is_needed() and (heir is None or not self.runner.component(Drop).is_done):
+            return
         self._drained = True
         if not self.drain_redis():
             return
@@ -76,7 +84,7 @@ class Leave(BackgroundTask):
         self._empty_ns = now_ns if self._empty_ns is None else self._empty_ns
         quiet_ns = now_ns - self._empty_ns
         if quiet_ns >= QUIET_NS and (not self.runner.requests.busy or quiet_ns >= DRAIN_NS):
-            cluster.change_own(Batch(), status=Status.LEFT)
+            cluster.change_own(Batch(), status=Status.LEFT, heir=heir)
 
     def _failed(self, error: DynafastError | None) -> None:
         if error is not None:

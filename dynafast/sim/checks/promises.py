@@ -35,7 +35,7 @@ PROMISES: dict[Op, Condition] = {
     **dict.fromkeys((Op.GIVE, Op.CLAIM, Op.UNCLAIM, Op.PERMIT), _always),  # seats and departures
     **dict.fromkeys((Op.ROUND, Op.REAP, Op.GC_VERIFY, Op.GC_BARRIER, Op.GC_REAP), _always),  # GC
     **dict.fromkeys((Op.ROOTS, Op.TREE, Op.KEYS, Op.PIECES, Op.STREAM, Op.MERGE, Op.HINT), _always),  # copies
-    **dict.fromkeys((Op.CONFIRM, Op.MATCH), _always),  # states for the feed and for backups
+    **dict.fromkeys((Op.CONFIRM, Op.MATCH, Op.KEEP_LOG), _always),  # the feed and backups
     **dict.fromkeys((Op.STORE, Op.REPLACE), lambda _fields, response: response[3] & STORED_SYNCED),
     Op.OFFER: lambda _fields, response: Verdict.HAVE in response[2],
     Op.GOSSIP: lambda _fields, response: not response[2],  # it confirms entries, such as a removal

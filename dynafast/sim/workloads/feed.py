@@ -15,10 +15,11 @@ from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.cursor import Place
 from dynafast.client.results import Version
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.feed.heirs import keeper_of
 from dynafast.core.feed.polls import FeedPolls
 from dynafast.core.requests.rights import listed_prefixes
 from dynafast.errors import FeedGapError
-from dynafast.protocol import LOG_START
+from dynafast.protocol import LOG_START, Status
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import state_of
 from dynafast.sim.checks.history import ViolationError, opened
@@ -155,10 +156,11 @@ class Follower:
         sim, lost = self.sim, set(self.lost)
         for host in sim.every_host:
             header = host.disk.last_written(Family.MERKLE, LOG_PREFIX)
-            if host not in sim.hosts or host in sim.changing or header is None or not header.startswith(LOG_START):
+            has_gone = host not in sim.hosts or host in sim.changing
+            if (has_gone and not host.may_leave) or header is None or not header.startswith(LOG_START):
                 lost.add(host.label)
             if host.up:
-                lost |= {entry.host for entry in host.node.cluster.membership.entries.values() if not entry.member}
+                lost |= _lost_logs(host.node.runner.component(FeedPolls))
         named: Any = error.details["hosts"]
         if not excuses.granted(excuses.for_gap(sim, named, lost, self.quorum)):
             facts = f"W was at least {self.quorum}, and the hosts that lost a log are {sorted(lost)}"
@@ -208,6 +210,27 @@ def _fewest_hosts(cluster: ClusterState, holders: Iterable[Peer]) -> int:
     return min(map(len, hosts.values()), default=0)
 
 
+def _lost_logs(polls: FeedPolls) -> set[str]:
+    """Return the hosts that one node knows to have lost a log. To leave is no loss, unless the heir loses the copy."""
+    own, log = polls.cluster.own, polls.log
+    entries = polls.cluster.membership.entries
+    lost = {entry.host for entry in entries.values() if entry.status is Status.REMOVED}
+    if log is not None and log.floor != LOG_START:
+        lost.add(own.host)
+    for entry in entries.values():
+        if entry.heir is None:
+            continue
+        keeper = keeper_of(entry, entries)
+        if keeper is None:
+            lost.add(entry.host)
+        elif keeper == own.id and log is not None:
+            kept = log.kept(entry.id)
+            # A node that has lost its own log may have lost the copies with it.
+            if kept.floor != LOG_START or (kept.head != entry.heir.head and log.floor != LOG_START):
+                lost.add(entry.host)
+    return lost
+
+
 def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
     """At each response to a poll, tell the followers' checks what may justify a gap: a power cut can erase it later.
 
@@ -218,9 +241,7 @@ def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
     def tracked(polls: FeedPolls) -> int:
         cluster = polls.cluster
         hosts = min(_fewest_hosts(cluster, holders) for holders in set(cluster.view.holders))
-        lost = {entry.host for entry in cluster.membership.entries.values() if not entry.member}
-        if polls.log is not None and polls.log.floor != LOG_START:
-            lost.add(cluster.own.host)
+        lost = _lost_logs(polls)
         for follower in followers:
             follower.quorum = min(follower.quorum, hosts)
             follower.lost |= lost
