@@ -3,13 +3,15 @@
 # An agreement would accept the state again as it is, and keep no trace of the change. So a read of that state gives the
 # same response, without a write. This node's own record only says whether that is worth trying: it may be out of date.
 
+from dynafast.limits import COLLECTION_MAX
+
 from dynafast._ext.data.change cimport ADD, RUN, SET
 from dynafast._ext.data.values cimport is_blind
 from dynafast._ext.request.agreement cimport outcome_without_effect
 
-cdef enum:
-    # Commands that turn out to have an effect run twice, which is too costly on a collection of more bytes than this.
-    TRIED_COLLECTION_MAX = 4096
+# A change that turns out to have an effect runs twice, so it is tried only on a state of up to so many bytes. That
+# covers the largest collection with its list of changes.
+cdef Py_ssize_t _TRIED_MAX = COLLECTION_MAX + LARGE
 
 
 cdef bint _always_writes(Change change) except -1:
@@ -39,7 +41,7 @@ cdef bint _begins_as_read(Proposer proposer, ChangeRequest request) except -1:
         return False
     if own is None:
         return True
-    register = readable(own, now) if own.value_bytes() < LARGE else None
-    if register is None or (register.collection and own.value_bytes() > TRIED_COLLECTION_MAX):
+    register = readable(own, now) if own.value_bytes() <= _TRIED_MAX else None
+    if register is None:
         return False
     return outcome_without_effect(request.change, register, now, table.replica.epoch) is not None

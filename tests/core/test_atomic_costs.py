@@ -192,6 +192,20 @@ def test_a_redis_command_without_effect_writes_nothing(nodes: int, command: str,
     assert written(cluster) == before
 
 
+@pytest.mark.parametrize("size", [16, 120])
+def test_a_change_without_effect_writes_nothing_in_a_large_collection(size: int) -> None:
+    cluster = Cluster(3)
+    first, last = (RedisPipe(cluster.members[at], all_atomic=True) for at in (0, -1))
+    members = [f"{number:0{size}}" for number in range(1023)]
+    for start in range(0, len(members), 341):
+        assert ask(first, f"SADD set {' '.join(members[start : start + 341])}") == 341
+    run_ms(cluster, 50)
+    before = written(cluster)
+    assert [ask(first, f"SADD set {members[500]}"), ask(last, "SREM set missing")] == [0, 0]
+    assert written(cluster) == before
+    assert [ask(last, "SADD set new"), ask(first, "SCARD set")] == [1, 1024]
+
+
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_a_conflict_writes_nothing_unless_it_is_a_retry(nodes: int) -> None:
     cluster = Cluster(nodes)
