@@ -23,7 +23,7 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
 from libc.string cimport memcmp, memcpy
 
 from dynafast._ext.codec cimport load_be
-from dynafast._ext.data.positions cimport leading_position
+from dynafast._ext.xxh3 cimport OWN_MAX, hash_small
 
 cimport cython
 
@@ -49,6 +49,8 @@ cdef enum:
     LINE_BYTES = 64                 # that the CPU loads at a time
     WARMED_BYTES = 256              # of an item, which is all of a small record
     GHOST_BYTES = 256               # one ghost for so much capacity
+    POSITION_SIZE = 8
+    RESERVED_BYTE = 0xFF            # with which the keys of items and the atomic keys begin
 
 cdef enum:                          # what `_recycle` does with the live items of a segment
     KEEP_ALL
@@ -62,6 +64,22 @@ cdef inline const uint8_t *_chars(bytes data) noexcept:
 
 cdef inline uint8_t *_key_of(Item *item) noexcept:
     return <uint8_t *>(item + 1)
+
+
+cdef inline uint64_t _hash_at(const uint8_t *key, Py_ssize_t size) noexcept:
+    """Return the hash of an object key. The items of a key share its position, so their names must count too."""
+    cdef Py_ssize_t hashed = min(size, <Py_ssize_t>OWN_MAX)
+    cdef uint64_t position
+    if size < POSITION_SIZE:
+        return 0
+    position = load_be(key, POSITION_SIZE)
+    if size == POSITION_SIZE or key[POSITION_SIZE] != RESERVED_BYTE:
+        return position
+    return hash_small(key + size - hashed, hashed, position)
+
+
+cdef inline uint64_t _hash_of(bytes key) noexcept:
+    return _hash_at(_chars(key), len(key))
 
 
 cdef inline uint32_t _fingerprint(uint64_t hash) noexcept:
@@ -144,7 +162,7 @@ cdef class HotRecords:
         *digest* is set too, except for a guest.
         """
         cdef Py_ssize_t key_size = len(key)
-        cdef Cell *cell = self._cell(leading_position(key), _chars(key), key_size)
+        cdef Cell *cell = self._cell(_hash_of(key), _chars(key), key_size)
         cdef Item *item = NULL if cell == NULL else cell.item
         cdef Guest guest
         if item != NULL and item.epoch == epoch:
@@ -165,7 +183,7 @@ cdef class HotRecords:
 
     cdef bint has(self, bytes key, uint32_t epoch, uint64_t digest) except -1:
         """Whether a key has a record of this *epoch* with *digest*. If so, that counts as a use."""
-        cdef Cell *cell = self._cell(leading_position(key), _chars(key), len(key))
+        cdef Cell *cell = self._cell(_hash_of(key), _chars(key), len(key))
         cdef Item *item = NULL if cell == NULL else cell.item
         if item == NULL or item.epoch != epoch or item.digest != digest:
             return False
@@ -177,7 +195,7 @@ cdef class HotRecords:
         """Keep a copy of *stored*, which must not lie in the cache. It replaces what the key has, and ends a guest."""
         cdef Py_ssize_t key_size = len(key)
         cdef Py_ssize_t needed = <Py_ssize_t>sizeof(Item) + key_size + size
-        cdef uint64_t hash = leading_position(key)
+        cdef uint64_t hash = _hash_of(key)
         cdef Shard *shard = &self.shards[hash & self.shard_mask]
         cdef Cell *cell
         cdef Item *item
@@ -219,7 +237,7 @@ cdef class HotRecords:
 
     cdef int note_absent(self, bytes key) except -1:
         """Do as `forget` for a key whose record was deleted. If it is cached, it stays so, with no bytes."""
-        cdef Cell *cell = self._cell(leading_position(key), _chars(key), len(key))
+        cdef Cell *cell = self._cell(_hash_of(key), _chars(key), len(key))
         if cell == NULL or cell.item == NULL:
             return self.forget(key)
         if self.digests.size > 0:
@@ -236,9 +254,9 @@ cdef class HotRecords:
         cdef Cell *cell
         cdef Py_ssize_t offset
         for key in keys:
-            __builtin_prefetch(self._first_cell(leading_position(<bytes?>key)))
+            __builtin_prefetch(self._first_cell(_hash_of(<bytes?>key)))
         for key in keys:
-            cell = self._first_cell(leading_position(<bytes>key))
+            cell = self._first_cell(_hash_of(<bytes>key))
             if cell != NULL and cell.item != NULL:
                 for offset in range(0, WARMED_BYTES, LINE_BYTES):
                     __builtin_prefetch(<uint8_t *>cell.item + offset)
@@ -247,7 +265,7 @@ cdef class HotRecords:
     cdef int forget(self, bytes key) except -1:
         """Drop a key's record, its guest and its digest, if they are there."""
         cdef Py_ssize_t key_size = len(key)
-        cdef Cell *cell = self._cell(leading_position(key), _chars(key), key_size)
+        cdef Cell *cell = self._cell(_hash_of(key), _chars(key), key_size)
         if self.digests.size > 0:
             self.digests.forget(key)
         if self.guests:
@@ -385,7 +403,7 @@ cdef class HotRecords:
             item = <Item *>(<uint8_t *>segment + at)
             at += item.span
             if item.key_size:
-                cell = self._cell(load_be(_key_of(item), 8), _key_of(item), item.key_size)
+                cell = self._cell(_hash_at(_key_of(item), item.key_size), _key_of(item), item.key_size)
                 moved = NULL
                 if mode == KEEP_USED and item.uses:
                     item.uses = item.uses - 1 if queue == MAIN else 0

@@ -8,6 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynafast._ext.data.cache import HotRecords
+from dynafast._ext.keys import item_key
+from dynafast.protocol import ATOMIC_PREFIX
 
 CAPACITY = 64 * 1024
 
@@ -135,6 +137,16 @@ def test_keys_with_one_hash_cannot_make_lookups_slow() -> None:
         hot.put(bytes(8) + b"%d" % number, b"%d" % number)
     assert len(hot) == 256
     assert all(hot.get(bytes(8) + b"%d" % number) in (None, b"%d" % number) for number in range(2000))
+
+
+@pytest.mark.parametrize("kind", [b"", ATOMIC_PREFIX], ids=["ordinary", "atomic"])
+@pytest.mark.parametrize("size", [1, 3000])
+def test_the_items_of_a_key_are_all_kept_although_they_share_its_position(kind: bytes, size: int) -> None:
+    hot = HotRecords(64 << 20)
+    keys = [bytes(8) + kind + item_key(b"k" * size, b"%d" % number) for number in range(1000)]
+    for name in keys:
+        hot.put(name, name[-4:])
+    assert [hot.get(name) for name in keys] == [name[-4:] for name in keys]
 
 
 @pytest.mark.parametrize("count", [25_000, 50_000])
