@@ -30,7 +30,7 @@ from dynafast.wording import key_text
 __all__ = ["instrument", "uninstrument"]
 
 # What the names of spans begin with -> the classes, and their methods. Other methods, and typed views, call these.
-_MAP_METHODS = "get put delete update range page put_many delete_many delete_range _pop"
+_MAP_METHODS = "get put delete update range page count put_many delete_many delete_range _pop"
 _TRACED: dict[str, tuple[tuple[type, ...], str]] = {
     "": (
         (blocking.Client, aio.AsyncClient),

@@ -1,4 +1,4 @@
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta
 from typing import Any, TypeVar
 
@@ -38,3 +38,9 @@ class Caller:
     def reading_for_update(self, key: bytes | str) -> Exchange[Done]: ...
     def reading_range(self, key: bytes, options: dict[str, object]) -> Exchange[Done]: ...
     def _together(self, begin: Callable[..., Exchange[_A]], requests: Iterable[tuple[Any, ...]]) -> Batch[_A]: ...
+    def _writing_all(
+        self,
+        result: type[_W],
+        writes: Sequence[tuple[bytes, bytes | None, bytes | None]],
+        options: dict[str, object],
+    ) -> Batch[_W]: ...

@@ -73,6 +73,20 @@ cdef class Caller:
         exchange.effect = True
         return exchange
 
+    def _writing_all(self, type result, writes, dict options):
+        """Begin a write for each key, value and context in *writes*, as `_writing` does."""
+        # Each draw is a system call, which would cost a quarter of the client's time for a write.
+        cdef bytes ids = self._core.random.randbytes(ID_SIZE * len(writes))
+        cdef list exchanges = []
+        cdef Py_ssize_t at = 0
+        for key, value, context in writes:
+            try:
+                exchanges.append(self._writing(result, key, value, context, options, ids[at:at + ID_SIZE]))
+            except DynafastError as error:
+                exchanges.append(error)
+            at += ID_SIZE
+        return Batch(self._core, exchanges)
+
     def _changing(self, key, str action, argument, dict options, id=None):
         """Begin a change of an atomic key, or with the action ``get`` a read. *id*: as for `_writing`."""
         cdef Request request = Request.__new__(Request)

@@ -89,15 +89,18 @@ cdef class Request:
         cdef bint has_until = is_current and self.op == CHANGE and self.timed and time != 0 and self.fields[3] is not None
         cdef bint settles = is_current and self.settles
         cdef Py_ssize_t start = open_frame(out)
+        cdef dict options = self.options
         cdef bytes whole
+        if not is_current and options and "rows" in options:
+            options = {name: value for name, value in options.items() if name != "rows"}
         put_head(out, ARRAY, 2 + len(self.fields) + (self.options is not None))
         put_uint(out, self.op)
         put_uint(out, number)
         for field in self.fields:
             encode_item(out, field, 1)
         if self.options is not None:
-            put_head(out, MAP, len(self.options) + self.repeat + (self.rank != 0) + 2 * self.timed + has_until + settles)
-            for name, value in self.options.items():
+            put_head(out, MAP, len(options) + self.repeat + (self.rank != 0) + 2 * self.timed + has_until + settles)
+            for name, value in options.items():
                 encode_item(out, name, 2)
                 encode_item(out, value, 2)
             if self.repeat:

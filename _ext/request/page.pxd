@@ -2,6 +2,7 @@
 
 from libc.stdint cimport int64_t, uint64_t
 
+from dynafast._ext.codec cimport Buffer
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.slices cimport Span
@@ -16,6 +17,7 @@ cdef class RangePage(NodeOperation):
     cdef int replicas               # primaries that have responded
     cdef int fallbacks              # that have stood in for others
     cdef Span span
+    cdef str form                   # the option `rows`; None: whole rows
     cdef uint64_t now               # what has expired by this timestamp is left out
     cdef list keys                  # object keys
     cdef list rows                  # for each key its `Record`; of an atomic item its `Register`, or None if unsettled
@@ -28,6 +30,10 @@ cdef class RangePage(NodeOperation):
     cdef int add_atomic(self, bytes key, Record record, bint disputed) except -1
     cdef int settle(self, Proposer proposer) except -1
     cdef int respond(self) except -1
+    cdef int put_rows(self, Buffer out) except -1
+    cdef int put_row(self, Buffer out, bytes key, object row) except -1
+    cdef int put_context_row(self, Buffer out, bytes key, object row) except -1
+    cdef int put_name(self, Buffer out, bytes key) except -1
 
 
 cdef bytes cursor_name(bytes cursor, bytes key, bint reverse)

@@ -9,7 +9,7 @@ from dynafast.errors import BadRequestError, StoreError
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.codec cimport ARRAY, Buffer, encode_item, put_bytes, put_head, put_uint
+from dynafast._ext.codec cimport ARRAY, CBOR_NULL, Buffer, encode_item, put_byte, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport Register, is_decided, register_of
 from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.record cimport Record
@@ -114,34 +114,61 @@ cdef class RangePage(NodeOperation):
         return 0
 
     cdef int fields(self, Buffer out) except -1:
-        cdef Py_ssize_t skipped = PyBytes_GET_SIZE(self.span.head), count = len(self.rows), i
-        cdef Register register
-        cdef bytes key
-        if self.span.atomic:
-            for register in self.rows:
-                count -= register.value is None
+        cdef Py_ssize_t skipped = PyBytes_GET_SIZE(self.span.head)
         put_head(out, ARRAY, 5 if self.fallbacks else 4)
-        put_head(out, ARRAY, <uint64_t>count)
-        for i in range(len(self.rows)):
-            key = self.keys[i]
-            if not self.span.atomic:
-                put_head(out, ARRAY, 3)
-                put_bytes(out, PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped)
-                put_live(out, self.rows[i], self.now, newest=False)
-                put_context(out, self.rows[i], key[POSITION_SIZE:], self.table.seal, self.table.clock.now())
-                continue
-            register = self.rows[i]
-            if register.value is not None:
-                put_head(out, ARRAY, 4)
-                put_bytes(out, PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped)
-                put_bytes(out, PyBytes_AS_STRING(register.value), PyBytes_GET_SIZE(register.value))
-                put_uint(out, register.version)
-                put_uint(out, register.end)
+        self.put_rows(out)
         cursor = None if self.last is None else _cursor(self.span.key, self.span.reverse, self.last[skipped:])
         encode_item(out, cursor, 0)
         put_uint(out, self.table.clock.now())
         put_uint(out, self.replicas)
         return put_uint(out, self.fallbacks) if self.fallbacks else 0
+
+    cdef int put_rows(self, Buffer out) except -1:
+        """Write the items that have a value, in the form that the client has asked for."""
+        cdef Py_ssize_t count = len(self.rows), i
+        cdef bint has_only_contexts = self.form == "contexts"
+        cdef Register register
+        if self.span.atomic:
+            for register in self.rows:
+                count -= register.value is None
+        if self.form == "count":
+            return put_uint(out, <uint64_t>count)
+        put_head(out, ARRAY, <uint64_t>count)
+        for i in range(len(self.rows)):
+            row = self.rows[i]
+            if self.span.atomic and (<Register>row).value is None:
+                continue
+            if has_only_contexts:
+                self.put_context_row(out, self.keys[i], row)
+            else:
+                self.put_row(out, self.keys[i], row)
+        return 0
+
+    cdef int put_row(self, Buffer out, bytes key, object row) except -1:
+        cdef Register register
+        put_head(out, ARRAY, 4 if self.span.atomic else 3)
+        self.put_name(out, key)
+        if not self.span.atomic:
+            put_live(out, row, self.now, newest=False)
+            return put_context(out, row, key[POSITION_SIZE:], self.table.seal, self.table.clock.now())
+        register = row
+        put_bytes(out, PyBytes_AS_STRING(register.value), PyBytes_GET_SIZE(register.value))
+        put_uint(out, register.version)
+        return put_uint(out, register.end)
+
+    cdef int put_context_row(self, Buffer out, bytes key, object row) except -1:
+        """Write a row that has the number of its values in their place."""
+        put_head(out, ARRAY, 3)
+        self.put_name(out, key)
+        if self.span.atomic:
+            put_uint(out, 1)
+            return put_byte(out, CBOR_NULL)
+        put_uint(out, (<Record>row).live_count(self.now))
+        return put_context(out, row, key[POSITION_SIZE:], self.table.seal, self.table.clock.now())
+
+    cdef int put_name(self, Buffer out, bytes key) except -1:
+        cdef Py_ssize_t skipped = PyBytes_GET_SIZE(self.span.head)
+        return put_bytes(out, PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped)
 
 
 pool(RangePage)

@@ -56,6 +56,9 @@ cdef int _check_option(object name, object value) except -1:
             raise BadRequestError(f"option {name} must be a byte string")
         if len(<bytes>value) > _KEY_MAX:
             raise TooLargeError(f"option {name} must have at most {KEY_MAX} bytes")
+    elif name == "rows":
+        if value not in ("count", "contexts"):
+            raise BadRequestError("option rows must be count or contexts")
     elif name not in _FLAGS:
         raise BadRequestError(f"RANGE has no option {name!r:.40}")
     elif value is not True and value is not False:

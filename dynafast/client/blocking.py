@@ -15,7 +15,7 @@ from dynafast._ext.clock import to_seconds
 from dynafast.client.atomic.blocking import Atomic
 from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
-from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches, raising, successes
+from dynafast.client.calls.bulk import Pairs, delete_batches, each_pair, key_batches, pair_batches, raising, successes
 from dynafast.client.calls.scan import Segment
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.blocking import SortedMap
@@ -354,8 +354,8 @@ class Client(Lifecycle):
         """
         failed: dict[bytes, DynafastError] = {}
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
-        for batch, _ in raising(key_batches(keys), failed):
-            self._run(partial(Call.delete_many, keys=batch, failed=failed, **options))
+        for batch, size in raising(delete_batches(keys), failed):
+            self._run(partial(Call.delete_many, keys=batch, failed=failed, **options), size=size)
         return failed
 
     def restore_many(

@@ -26,21 +26,21 @@ class AsyncRuns(Protocol):
         """Return the result of the call. *size*: bytes of its values."""
 
 
-def entries(run: Runs, read_page: ReadsPage[_T]) -> Iterator[_T]:
-    """Yield the entries of all pages. Each page is one call."""
+def entries(run: Runs, read_page: ReadsPage[_T], *, size: int = 0) -> Iterator[_T]:
+    """Yield the entries of all pages. Each page is one call of that *size*."""
     cursor = None
     while True:
-        found, cursor = run(partial(read_page, cursor=cursor))
+        found, cursor = run(partial(read_page, cursor=cursor), size=size)
         yield from found
         if cursor is None:
             return
 
 
-async def async_entries(run: AsyncRuns, read_page: ReadsPage[_T]) -> AsyncIterator[_T]:
-    """Yield the entries of all pages. Each page is one call."""
+async def async_entries(run: AsyncRuns, read_page: ReadsPage[_T], *, size: int = 0) -> AsyncIterator[_T]:
+    """Yield the entries of all pages. Each page is one call of that *size*."""
     cursor = None
     while True:
-        found, cursor = await run(partial(read_page, cursor=cursor))
+        found, cursor = await run(partial(read_page, cursor=cursor), size=size)
         for entry in found:
             yield entry
         if cursor is None:

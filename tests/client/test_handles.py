@@ -60,7 +60,7 @@ def left_s(found):
 @each(ORDINARY | ATOMIC_MAPS)
 def test_a_bulk_write_tries_all_keys_and_then_raises(client, name, make):
     handle = make(client, name)
-    names = [TOO_LONG, *(f"{name}/{number}" for number in range(2 * bulk.BATCH_COUNT))]
+    names = [TOO_LONG, *(f"{name}/{number}" for number in range(bulk.WRITES_COUNT + 1))]
     listed = [TOO_LONG if "Typed" in type(handle).__name__ else TOO_LONG.encode()]
     assert list(failures_of(handle.put_many, dict.fromkeys(names, "1"))) == listed
     assert handle.get(names[-1])
@@ -85,7 +85,7 @@ def test_an_asynchronous_bulk_call_raises_too(cluster, name):
 
 def test_a_bulk_call_gives_up_after_too_many_failures(client, monkeypatch):
     monkeypatch.setattr(bulk, "FAILURES_MAX", 10)
-    with pytest.raises(BulkError, match="123 more, and the rest was not tried") as raised:
+    with pytest.raises(BulkError, match="507 more, and the rest was not tried") as raised:
         client.delete_many(f"{TOO_LONG}{number}" for number in range(10**9))
     assert not raised.value.tried_all
 

@@ -92,6 +92,7 @@ def test_bulk_calls_and_limits_span_pages(items: Map) -> None:
     names = [b"%04d" % number for number in range(1200)]
     assert items.put_many((name, b"x") for name in names) == {}
     assert (items.count(), list(items.keys(limit=1100))) == (1200, names[:1100])
+    assert [items.count(limit=limit) for limit in (0, 7, 1100, 5000)] == [0, 7, 1100, 1200]
     assert items.delete_range(start=names[1], stop=names[1150]) == 1149
     assert items.delete_many([names[1151], b"absent"]) == {}
     assert list(items.keys(limit=3)) == [names[0], names[1150], names[1152]]

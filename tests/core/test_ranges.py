@@ -17,7 +17,7 @@ from dynafast.storage.interface import Family, object_key
 from tests.core.access import Issued, code, encrypted, made
 from tests.core.harness import Cluster, Pipe, framed
 from tests.core.items import IDS, stored, write
-from tests.core.stories import run_ms
+from tests.core.stories import holders, run_ms
 from tests.core.wire_examples import as_peer, spoiled
 
 NAMES = [b"", b"\0", b"a", b"a\0", b"ab", b"a\xff", b"b", b"\xff", b"\xff\xff"]
@@ -294,3 +294,23 @@ def test_an_atomic_tombstone_from_a_clock_that_is_ahead_does_not_fill_a_page() -
             object_key(position_of(key), key), accepted_record(Register(version=ahead), 257)
         )
     assert [row[0] for row in next(pages(pipe, b"k", atomic=True, limit=1))] == [b"b"]
+
+
+@both_kinds
+@pytest.mark.parametrize("is_current", [True, False], ids=["current", "0.5.0"])
+def test_short_rows_tell_what_whole_ones_do_and_no_older_replica_is_asked_for_them(
+    *, atomic: bool, is_current: bool
+) -> None:
+    cluster = Cluster(4)
+    for name in NAMES:
+        write(cluster.client(0), b"k", name, atomic=atomic)
+    relay = next(member for member in cluster.members if member not in holders(cluster, item_key(b"k", b"")))
+    for peer in relay.node.cluster.peers.values():
+        peer.is_current = is_current
+    pipe = cluster.client(cluster.members.index(relay))
+    options = {"atomic": atomic, "limit": 4, "start": b"a"}
+    whole, cursor = pipe.ask(Op.RANGE, b"k", options)[2][:2]
+    short = {"count": 4, "contexts": [[row[0], 1, None if atomic else row[2]] for row in whole]}
+    for form, rows in short.items():
+        assert pipe.ask(Op.RANGE, b"k", options | {"rows": form})[2][:2] == [rows if is_current else whole, cursor]
+    assert code(pipe.ask(Op.RANGE, b"k", options | {"rows": "values"})) == "bad-request"

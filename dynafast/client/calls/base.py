@@ -15,7 +15,8 @@ from dynafast.client.secure import SCHEME
 from dynafast.errors import AccessDeniedError, DynafastError, PeerProtocolError
 from dynafast.tokens import check_may_write
 
-BATCH_COUNT = 128  # keys of one bulk call
+BATCH_COUNT = 128  # keys of one bulk call that reads values, whose sizes it cannot know
+WRITES_COUNT = 512  # keys of one bulk call that writes: as many as a connection carries at a time
 TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
 TTL_MIN_S = 0.001
 _A = TypeVar("_A")

@@ -7,12 +7,14 @@ from operator import itemgetter, length_hint
 from typing import Any, TypeVar
 
 from dynafast._ext.client.arguments import as_bytes, as_pair
-from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, BaseCalls, Step
+from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, WRITES_COUNT, BaseCalls, Step
 from dynafast.client.calls.misses import may_delete_unread
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import BulkError, DynafastError
 
 FAILURES_MAX = 10_000  # after which a bulk call begins no further batch
+# Each key of a bulk write counts as so many bytes in the client's `Limiter`, which thus admits 32,768 keys at a time.
+WRITE_SIZE = 512
 _T = TypeVar("_T")
 _Key = TypeVar("_Key", bound=bytes | str)
 
@@ -64,9 +66,7 @@ class BulkCalls(BaseCalls):
         if overwrite:  # only the last value of a key counts, and an earlier one that is sent again must not overtake it
             items = list(dict(items).items())
         self._limit(timeout)
-        written = yield from self._together(
-            self._writing, [(PutResult, key, value, None, options, None) for key, value in items]
-        )
+        written = yield from self._writing_all(PutResult, [(key, value, None) for key, value in items], options)
         note_failures(failed, [key for key, _ in items], written)
 
     def delete_many(
@@ -84,20 +84,20 @@ class BulkCalls(BaseCalls):
             return
         read = yield from self._get_all(keys, reads, timeout)
         self._renew_limit(timeout)
-        writes = []
+        writes: list[tuple[bytes, None, bytes | None]] = []
         for key, found in zip(keys, read, strict=True):
             if isinstance(found, GetResult):
-                writes.append((PutResult, key, None, found.context, options, None))
+                writes.append((key, None, found.context))
             elif may_delete_unread(found, reads):
-                writes.append((PutResult, key, None, None, options, None))
+                writes.append((key, None, None))
             else:
                 note_failures(failed, [key], [found])
-        deleted = yield from self._together(self._writing, writes)
-        note_failures(failed, [key for _, key, *_ in writes], deleted)
+        deleted = yield from self._writing_all(PutResult, writes, options)
+        note_failures(failed, [key for key, _, _ in writes], deleted)
 
 
 def batches(
-    items: Iterable[_T], values_of: Callable[[_T], Iterable[bytes]] | None = None
+    items: Iterable[_T], values_of: Callable[[_T], Iterable[bytes]] | None = None, count: int = BATCH_COUNT
 ) -> Iterator[tuple[list[_T], int]]:
     """Yield *items* in lists that are small enough for one call, so that input of any length takes little memory.
 
@@ -110,7 +110,7 @@ def batches(
         if values_of is not None:
             for value in values_of(item):
                 size += length_hint(value)  # not `len`: the call names a value of a wrong type
-        if len(batch) == BATCH_COUNT or size >= TOGETHER_SIZE:
+        if len(batch) == count or size >= TOGETHER_SIZE:
             yield batch, size
             batch, size = [], 0
     if batch:
@@ -129,16 +129,25 @@ def each_pair(pairs: Pairs[_T]) -> Iterable[tuple[Any, _T]]:
     return pairs.items() if isinstance(pairs, Mapping) else pairs
 
 
-def key_batches(keys: Iterable[bytes | str], what: str = "a key") -> Iterator[tuple[list[bytes], int]]:
+def key_batches(
+    keys: Iterable[bytes | str], what: str = "a key", count: int = BATCH_COUNT
+) -> Iterator[tuple[list[bytes], int]]:
     """Divide keys as `batches` does, and encode text. *what* names a key in errors."""
     encoded = map(as_bytes, each_key(keys), repeat(what))
-    while batch := list(islice(encoded, BATCH_COUNT)):
+    while batch := list(islice(encoded, count)):
         yield batch, 0
 
 
+def delete_batches(keys: Iterable[bytes | str], what: str = "a key") -> Iterator[tuple[list[bytes], int]]:
+    """Divide the keys of a bulk delete. With each list comes its size for the client's `Limiter`."""
+    return ((batch, len(batch) * WRITE_SIZE) for batch, _ in key_batches(keys, what, WRITES_COUNT))
+
+
 def pair_batches(pairs: Pairs[bytes | str], what: str = "a key") -> Iterator[tuple[list[tuple[bytes, bytes]], int]]:
-    """Divide pairs of key and value, or a mapping, as `key_batches` divides keys."""
-    return batches(map(as_pair, each_pair(pairs), repeat(what)), itemgetter(slice(1, None)))
+    """Divide pairs of key and value, or a mapping, as `delete_batches` divides keys."""
+    encoded = map(as_pair, each_pair(pairs), repeat(what))
+    for batch, size in batches(encoded, itemgetter(slice(1, None)), WRITES_COUNT):
+        yield batch, max(size, len(batch) * WRITE_SIZE)
 
 
 def raising(batches: Iterable[_T], failed: Mapping[bytes, DynafastError]) -> Iterator[_T]:

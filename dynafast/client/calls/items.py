@@ -10,9 +10,9 @@ from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.keys import item_key
 from dynafast.advice import without_degrade
 from dynafast.client.calls.atomic import atomic_value, fence_option
-from dynafast.client.calls.base import BATCH_COUNT, Step
-from dynafast.client.calls.bulk import BulkCalls, key_batches, note_failures
-from dynafast.client.calls.keys import can_touch, touched_value
+from dynafast.client.calls.base import WRITES_COUNT, Step
+from dynafast.client.calls.bulk import WRITE_SIZE, BulkCalls, key_batches, note_failures
+from dynafast.client.calls.keys import can_touch
 from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
@@ -25,6 +25,7 @@ from dynafast.wording import JANITOR_KEY
 JANITOR_ITEMS = ATOMIC_PREFIX + item_key(JANITOR_KEY, b"")
 
 NAMES_MAX = ITEM_KEY_MAX - len(item_key(b"", b""))  # bytes of a key and the name of an item together
+PAGE_WRITE_SIZE = WRITES_COUNT * WRITE_SIZE  # for the client's `Limiter`, of a call that deletes or renews a page
 
 
 class Items:
@@ -48,6 +49,16 @@ class Items:
             )
         return key
 
+    def wire_keys(self, names: Iterable[bytes], failed: dict[bytes, DynafastError]) -> dict[bytes, bytes]:
+        """Return the wire key of each name. Add those that are too long to *failed* instead."""
+        keys = {}
+        for name in names:
+            try:
+                keys[name] = self.wire_key(name)
+            except TooLargeError as error:
+                failed[name] = error
+        return keys
+
     def check_options(self, **ordinary: object) -> None:
         """Raise an error if atomic items are given an option that only *ordinary* ones have."""
         for name, value in ordinary.items():
@@ -63,7 +74,7 @@ class Items:
 class RawPage(NamedTuple):
     """A response to RANGE, with its rows as the node has sent them, and the node's timestamp."""
 
-    rows: list[Any]
+    rows: Any  # a list, unless the request has asked for their count
     cursor: bytes | None
     time: int
     primaries: int
@@ -81,9 +92,48 @@ class ItemCalls(BulkCalls, ScanCalls):
         return self.range_page(Items(key, atomic=True), cursor, bare=True, **bounds)
 
     def range_page(
+        self, items: Items, cursor: bytes | None, *, bare: bool = False, **bounds: Any
+    ) -> Generator[Step, Any, Page[Any]]:
+        """Read the next items of a range, each with a `GetResult` or an `AtomicValue`. `_range` lists the *bounds*.
+
+        With *bare*, an atomic item is ``(name, value, version)`` instead, which costs less.
+        """
+        rows, cursor, _, primaries, fallbacks, degraded = yield from self._range(items, cursor, None, **bounds)
+        if items.atomic:
+            return Page(_atomic_rows(rows, bare=bare), cursor)
+        found = listed_results(rows, primaries, self._resolver, fallbacks=fallbacks, degraded=degraded)
+        return marked_page(found, cursor, sloppy=fallbacks > 0, degraded=degraded)
+
+    def count_page(
+        self, items: Items, cursor: bytes | None, **bounds: Any
+    ) -> Generator[Step, Any, tuple[int, bytes | None]]:
+        """Return how many items `range_page` would, and its cursor."""
+        page = yield from self._range(items, cursor, "count", **bounds)
+        return len(page.rows) if isinstance(page.rows, list) else page.rows, page.cursor
+
+    def _contexts_page(
+        self, items: Items, cursor: bytes | None, **bounds: Any
+    ) -> Generator[Step, Any, Page[tuple[bytes, bytes | None, bool]]]:
+        """Read the names of the next items to change. Each has its context, and whether it surely has only one value.
+
+        The writes that follow carry these contexts. If a node chose the items instead, a copy of its request that
+        arrives late, as at a frozen node, would delete what was written after the call had returned.
+        """
+        page = yield from self._range(items, cursor, "contexts", limit=WRITES_COUNT, **bounds)
+        try:
+            if items.atomic:
+                return Page([(row[0], None, True) for row in page.rows], page.cursor)
+            # A node of release 0.5.0 sends the versions in the place of their number.
+            return Page([(name, context, values == 1) for name, values, context in page.rows], page.cursor)
+        except (TypeError, ValueError, LookupError):
+            raise PeerProtocolError("a row of RANGE must be [name, values, context]") from None
+
+    def _range(
         self,
         items: Items,
         cursor: bytes | None,
+        rows: str | None,
+        /,
         *,
         start: bytes | str | None = None,
         stop: bytes | str | None = None,
@@ -95,12 +145,8 @@ class ItemCalls(BulkCalls, ScanCalls):
         sloppy: bool | None = None,
         degrade: bool | None = None,
         timeout: float | timedelta | None = None,
-        bare: bool = False,
-    ) -> Generator[Step, Any, Page[Any]]:
-        """Read the next items of a range, each with a `GetResult` or an `AtomicValue`.
-
-        With *bare*, an atomic item is ``(name, value, version)`` instead, which costs less.
-        """
+    ) -> Generator[Step, Any, RawPage]:
+        """Check the options of a range, and read one page. *rows* is that option of RANGE."""
         items.check_options(r=r, pr=pr, sloppy=sloppy, degrade=degrade)
         options = self._read_options(r, pr, sloppy, degrade)
         start = None if start is None else as_bytes(start, "start")
@@ -119,12 +165,10 @@ class ItemCalls(BulkCalls, ScanCalls):
             raise BadRequestError("the limit of a page must be at least 1")
         if limit is not None:
             options["limit"] = min(limit, RANGE_MAX_COUNT)
+        if rows is not None:
+            options["rows"] = rows
         self._limit(timeout)
-        rows, cursor, _, primaries, fallbacks, degraded = yield from self.raw_range(items, options)
-        if items.atomic:
-            return Page(_atomic_rows(rows, bare=bare), cursor)
-        found = listed_results(rows, primaries, self._resolver, fallbacks=fallbacks, degraded=degraded)
-        return marked_page(found, cursor, sloppy=fallbacks > 0, degraded=degraded)
+        return self.raw_range(items, options)
 
     def raw_range(self, items: Items, options: dict[str, object]) -> Generator[Step, Any, RawPage]:
         """Read one page. *options* are those of RANGE, with ``sloppy`` and ``degrade`` as for a get."""
@@ -136,9 +180,10 @@ class ItemCalls(BulkCalls, ScanCalls):
         )
         response = yield from exchange
         match response.result:
-            case [list(rows), None | bytes() as cursor, time, primaries, *more] if is_uint(primaries):
+            case [rows, None | bytes() as cursor, time, primaries, *more] if is_uint(primaries):
                 fallbacks = more[0] if more and is_uint(more[0]) else 0
-                return RawPage(rows, cursor, time, primaries, fallbacks, response.degraded)
+                if isinstance(rows, list) or (is_uint(rows) and options.get("rows") == "count"):
+                    return RawPage(rows, cursor, time, primaries, fallbacks, response.degraded)
         raise PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]")
 
     def _item_options(
@@ -168,14 +213,20 @@ class ItemCalls(BulkCalls, ScanCalls):
         if ttl is not None:
             options["ttl"] = ttl_ms(ttl)
 
-        def begin(item: bytes, value: bytes) -> Exchange[Any]:
+        def set_atomic(key: bytes, value: bytes) -> Exchange[Any]:
             check_value(value)
-            if items.atomic:
-                return self._changing(items.wire_key(item), "set", value, options)
-            return self._writing(PutResult, items.wire_key(item), value, None, options, None)
+            return self._changing(key, "set", value, options)
 
+        keys = items.wire_keys([item for item, _ in pairs], failed)
+        valid = [pair for pair in pairs if pair[0] in keys]
         self._limit(timeout)
-        note_failures(failed, [item for item, _ in pairs], (yield from self._together(begin, pairs)))
+        written: list[Any]
+        if items.atomic:
+            written = yield from self._together(set_atomic, [(keys[item], value) for item, value in valid])
+        else:
+            writes = [(keys[item], value, None) for item, value in valid]
+            written = yield from self._writing_all(PutResult, writes, options)
+        note_failures(failed, [item for item, _ in valid], written)
 
     def delete_items(
         self,
@@ -216,12 +267,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         self, items: Items, names: Sequence[bytes], failed: dict[bytes, DynafastError], **options: Any
     ) -> Generator[Step, Any, None]:
         """Delete ordinary items by overwrites."""
-        by_key: dict[bytes, bytes] = {}
-        for name in names:
-            try:
-                by_key[items.wire_key(name)] = name
-            except TooLargeError as error:
-                failed[name] = error
+        by_key = {key: name for name, key in items.wire_keys(names, failed).items()}
         failed_keys: dict[bytes, DynafastError] = {}
         yield from self.delete_many(list(by_key), failed_keys, **options)
         failed.update((by_key[key], error) for key, error in failed_keys.items())
@@ -249,15 +295,15 @@ class ItemCalls(BulkCalls, ScanCalls):
             if overwrite:
                 options["overwrite"] = True
         try:
-            found, cursor = yield from self.range_page(
-                items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, timeout=timeout, **reads
+            found, cursor = yield from self._contexts_page(
+                items, cursor, start=start, stop=stop, prefix=prefix, timeout=timeout, **reads
             )
         except UnavailableError as error:
             error.advice = without_degrade(error.advice)
             raise
-        removals = [(item, None if items.atomic else result.context) for item, result in found]
+        removals = [(item, context) for item, context, _ in found]
         _raise_first((yield from self._remove(items, removals, options, timeout)))
-        return Page([item for item, _ in found], cursor)
+        return Page([item for item, _ in removals], cursor)
 
     def renew_page(
         self,
@@ -272,12 +318,12 @@ class ItemCalls(BulkCalls, ScanCalls):
         reads, options = self._item_options(items, **quorum)
         options["ttl"] = ttl_ms(ttl)
         self._check_may_write()
-        listed, cursor = yield from self.range_page(
-            items, cursor, limit=BATCH_COUNT, timeout=timeout, **cast("dict[str, Any]", reads)
-        )
-        names = {items.wire_key(item): item for item, _ in listed}
+        listed, cursor = yield from self._contexts_page(items, cursor, timeout=timeout, **reads)
+        names = {items.head + item: item for item, _, _ in listed}
         if not items.atomic:
-            touched = yield from self._touch_all(list(names), reads, options, timeout)
+            known = {key: context for key, (_, context, is_single) in zip(names, listed, strict=True) if is_single}
+            others = yield from self._touch_contexts([key for key in names if key not in known], reads, timeout)
+            touched = yield from self._touch_all(known | others, options, timeout)
             return Page([(item, key in touched) for key, item in names.items()], cursor)
         self._renew_limit(timeout)
         changed: list[Any] = yield from self._together(
@@ -287,22 +333,27 @@ class ItemCalls(BulkCalls, ScanCalls):
         outcomes = zip(names.values(), changed, strict=True)
         return Page([(item, True) for item, done in outcomes if self._changed_to(done)[0]], cursor)
 
-    def _touch_all(
-        self, keys: list[bytes], reads: dict[str, object], options: dict[str, object], timeout: float | timedelta | None
-    ) -> Generator[Step, Any, set[bytes]]:
-        """Touch those keys that nodes can touch and that nobody writes meanwhile, and return them."""
-        read = yield from self._get_all(keys, reads, timeout)  # unlike a range, a get tells whether nodes can touch
+    def _touch_contexts(
+        self, keys: list[bytes], reads: dict[str, object], timeout: float | timedelta | None
+    ) -> Generator[Step, Any, dict[bytes, bytes | None]]:
+        """Return the contexts of those keys that nodes can touch. Only a get tells whether they can touch siblings."""
+        read = yield from self._get_all(keys, reads, timeout)
         _raise_first(read)
+        outcomes = zip(keys, read, strict=True)
+        return {key: found.context for key, found in outcomes if isinstance(found, GetResult) and can_touch(found)}
+
+    def _touch_all(
+        self, contexts: dict[bytes, bytes | None], options: dict[str, object], timeout: float | timedelta | None
+    ) -> Generator[Step, Any, set[bytes]]:
+        """Touch those keys that nobody has written since their contexts were read, and return them."""
         options = options | {"only": True, "touch": True}
-        writes = {
-            key: (PutResult, key, touched_value(found), found.context, options, None)
-            for key, found in zip(keys, read, strict=True)
-            if isinstance(found, GetResult) and can_touch(found)
-        }
+        # A touch must have a value, but no node stores it.
+        writes = [(key, b"", context) for key, context in contexts.items()]
         self._renew_limit(timeout)
-        written = yield from self._together(self._writing, writes.values())
-        _raise_first(result for result in written if getattr(result, "code", None) != "conflict")
-        return {key for key, result in zip(writes, written, strict=True) if isinstance(result, PutResult)}
+        written = yield from self._writing_all(PutResult, writes, options)
+        errors = [result for result in written if isinstance(result, DynafastError)]
+        _raise_first(error for error in errors if getattr(error, "code", None) != "conflict")
+        return {key for key, result in zip(contexts, written, strict=True) if isinstance(result, PutResult)}
 
     def clear_page(
         self,
@@ -343,13 +394,15 @@ class ItemCalls(BulkCalls, ScanCalls):
     ) -> Generator[Step, Any, list[Any]]:
         """Delete items; of an ordinary one only what its context covers, unless *options* make it an overwrite."""
 
-        def begin(item: bytes, context: bytes | None) -> Exchange[Any]:
-            if items.atomic:
-                return self._changing(items.wire_key(item), "delete", None, options)
-            return self._writing(PutResult, items.wire_key(item), None, context, options, None)
+        def delete_atomic(item: bytes, _: object) -> Exchange[Any]:
+            return self._changing(items.wire_key(item), "delete", None, options)
 
         self._renew_limit(timeout)
-        return (yield from self._together(begin, removals))
+        if items.atomic:
+            return (yield from self._together(delete_atomic, removals))
+        # These items have been read, so their names are valid.
+        writes = [(items.head + item, None, context) for item, context in removals]
+        return (yield from self._writing_all(PutResult, writes, options))
 
 
 class RangeReader:
@@ -365,14 +418,29 @@ class RangeReader:
 
     def page(self, call: ItemCalls, cursor: bytes | None) -> Generator[Step, Any, Page[Any]]:
         """Read the next page. The one that reaches the limit has no cursor."""
-        count = None if self._count is None else max(1, self._count)
-        page = yield from call.range_page(self._items, cursor, limit=count, **self._options)
-        if self._left is None or count is None:
+        page = yield from call.range_page(self._items, cursor, limit=self._page_limit(), **self._options)
+        if self._left is None:
             return page
-        found = page.items[: self._left]
-        self._left -= len(found)
-        self._count = min(2 * count, RANGE_MAX_COUNT)
-        return Page(found, page.cursor if self._left else None)
+        count, cursor = self._take(len(page.items), page.cursor)
+        return Page(page.items[:count], cursor)
+
+    def count(self, call: ItemCalls, cursor: bytes | None) -> Generator[Step, Any, Page[int]]:
+        """Do as `page`, but return the number of its items as the only entry."""
+        count, cursor = yield from call.count_page(self._items, cursor, limit=self._page_limit(), **self._options)
+        count, cursor = self._take(count, cursor)
+        return Page([count], cursor)
+
+    def _page_limit(self) -> int | None:
+        return None if self._count is None else max(1, self._count)
+
+    def _take(self, count: int, cursor: bytes | None) -> tuple[int, bytes | None]:
+        """Return how many of a page's *count* items are within the limit, and the cursor to continue with."""
+        if self._left is None or self._count is None:
+            return count, cursor
+        count = min(count, self._left)
+        self._left -= count
+        self._count = min(2 * self._count, RANGE_MAX_COUNT)
+        return count, cursor if self._left else None
 
 
 def _checked_limit(limit: object) -> int | None:

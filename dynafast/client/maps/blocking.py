@@ -9,8 +9,8 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast.client import atomic_calls
 from dynafast.client.calls import Call
-from dynafast.client.calls.bulk import Pairs, key_batches, pair_batches, raising
-from dynafast.client.calls.items import Items, RangeReader
+from dynafast.client.calls.bulk import Pairs, delete_batches, pair_batches, raising
+from dynafast.client.calls.items import PAGE_WRITE_SIZE, Items, RangeReader
 from dynafast.client.maps.operators import Operators
 from dynafast.client.maps.options import (
     AtomicPutOptions,
@@ -110,8 +110,9 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
             raise error.about(self._items.key, item) from None
 
     def count(self, **options: Unpack[RangeOptions]) -> int:
-        """Return how many items a `range` has. This reads all of them."""
-        return length(self.range(**options))
+        """Return how many items a `range` has. The nodes read all of them, but send only the number."""
+        check_names("a range", options, RangeOptions)
+        return total(entries(self._run, RangeReader(self._items, **options).count))
 
     def put_many(self, pairs: Pairs[bytes | str], **options: Unpack[MapPutOptions]) -> dict[bytes, DynafastError]:
         """Write pairs of name and value, or a dict, as `Client.put_many` does. Raise `BulkError` if any fails.
@@ -134,8 +135,9 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         check_names("delete_many()", options, MapDeleteOptions)
         options.setdefault("overwrite", self._overwrite)
         failed: dict[bytes, DynafastError] = {}
-        for batch, _ in raising(key_batches(names, "the name of an item"), failed):
-            self._run(partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options))
+        for batch, size in raising(delete_batches(names, "the name of an item"), failed):
+            begin = partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options)
+            self._run(begin, size=size)
         return failed
 
     def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
@@ -147,7 +149,8 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         """
         check_names("delete_range()", options, DeleteRangeOptions)
         options.setdefault("overwrite", self._overwrite)
-        return length(entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
+        page = partial(Call.delete_page, items=self._items, **options)
+        return length(entries(self._run, page, size=PAGE_WRITE_SIZE))
 
     def clear(self, **options: Unpack[MapDeleteOptions]) -> int:
         """Delete all items, as `delete_range` does without bounds. Return how many were deleted."""
@@ -189,7 +192,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         if (ttl := self._or_default(ttl)) is None:
             raise BadRequestError("renew() needs a TTL: pass ttl to it, or to sorted_map()")
         count, page = 0, partial(Call.renew_page, items=self._items, ttl=ttl, **options)
-        for item, is_renewed in entries(self._run, page):
+        for item, is_renewed in entries(self._run, page, size=PAGE_WRITE_SIZE):
             try:
                 if is_renewed or renew_item(item, ttl, **options) is not None:
                     count += 1
@@ -334,3 +337,11 @@ def length(iterator: Iterator[object]) -> int:
     for _ in iterator:
         count += 1
     return count
+
+
+def total(numbers: Iterator[int]) -> int:
+    """Exhaust an iterator, and return the sum of its *numbers*."""
+    result = 0
+    for number in numbers:
+        result += number
+    return result

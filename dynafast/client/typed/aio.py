@@ -281,7 +281,7 @@ class _Map(_Bulk[_T], AsyncOperators[str, _T, _T], Generic[_T, _Found]):
         return ((name, cast("Any", found).value) async for name, found in self.range(**options))
 
     async def count(self, **options: Unpack[RangeOptions]) -> int:
-        """Return how many items a `range` has. This reads all of them."""
+        """Return how many items a `range` has. The nodes read all of them, but send only the number."""
         return int(await self._raw.count(**options))
 
     async def put_many(

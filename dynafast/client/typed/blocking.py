@@ -272,7 +272,7 @@ class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
         return ((name, cast("Any", found).value) for name, found in self.range(**options))
 
     def count(self, **options: Unpack[RangeOptions]) -> int:
-        """Return how many items a `range` has. This reads all of them."""
+        """Return how many items a `range` has. The nodes read all of them, but send only the number."""
         return int(self._raw.count(**options))
 
     def put_many(
