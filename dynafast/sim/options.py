@@ -22,6 +22,7 @@ class Habits:
     listing: float = 0.0  # share of the visits in which a client lists all keys instead
     atomic: float = 0.0  # share of the visits that are to an atomic key
     items: float = 0.0  # share of the keys that are items
+    whole_ranges: float = 0.0  # share of the ranges of ordinary items that are counted, renewed or deleted
     importing: float = 0.0  # share of the visits in which a client imports its last export, and exports anew
     padding: float = 0.0  # share of the values that are large
 

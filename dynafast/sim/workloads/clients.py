@@ -13,8 +13,8 @@ from dynafast._ext.keys import item_start, split_item
 from dynafast.client.calls import Call, CallSteps, Step
 from dynafast.client.calls.items import Items
 from dynafast.client.calls.scan import Segment
-from dynafast.client.results import GetResult, PutResult, Receipt, Version
-from dynafast.errors import DynafastError, RequestError, WriteUncertainError
+from dynafast.client.results import GetResult, Page, PutResult, Receipt, Version
+from dynafast.errors import DynafastError, RefusedError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses, invariants, judge
@@ -117,6 +117,47 @@ class _ToldCall(Call):
         return self.client.is_local(self.history) and excuses.is_strict(self.client._sim, op, _listed(receipt))
 
 
+class _RangeCall(Call):
+    """A call that renews or deletes a page of items, and reports each write to the history of its item.
+
+    A history needs the versions that a context stands for. So this call changes only the items for which the client
+    has been *shown* the same context, and it writes them one after the other.
+    """
+
+    def __init__(self, client: "Client", shown: dict[bytes, tuple[KeyHistory, Shown]]) -> None:
+        super().__init__(client.core, client, _union)
+        self._client = client
+        self._shown = shown
+
+    def _contexts_page(
+        self, items: Items, cursor: bytes | None, **bounds: Any
+    ) -> Generator[Step, Any, Page[tuple[bytes, bytes | None, bool]]]:
+        rows, cursor = yield from super()._contexts_page(items, cursor, **bounds)
+        return Page([row for row in rows if self._was_shown(items.wire_key(row[0]), row[1])], cursor)
+
+    def _was_shown(self, key: bytes, context: bytes | None) -> bool:
+        return key in self._shown and self._shown[key][1].context == context
+
+    def _writing_all(  # type: ignore[override]
+        self,
+        kind: type[PutResult],
+        writes: Sequence[tuple[bytes, bytes | None, bytes | None]],
+        options: dict[str, object],
+    ) -> Generator[Step, Any, list[PutResult | DynafastError]]:
+        results: list[PutResult | DynafastError] = []
+        for key, value, context in writes:
+            if not self._was_shown(key, context):
+                results.append(RefusedError("it has changed since it was shown", code="conflict"))
+                continue
+            call = _ToldCall(self._client, *self._shown[key])
+            call._is_touch = value is not None
+            try:
+                results.append((yield from call._writing(kind, key, value, context, options, None)))
+            except DynafastError as error:
+                results.append(error)
+        return results
+
+
 class Client(Program):
     """One user, who calls one verb at a time on the *keys*."""
 
@@ -172,7 +213,7 @@ class Client(Program):
             else:
                 history = self._keys[self._next_key()]
                 read = self._range_around(history.key)
-                yield from self._visit(history) if read is None else self._read_range(read)
+                yield from self._visit(history) if read is None else self._visit_range(read, history)
 
     def _range_around(self, key: bytes) -> RangeRead | None:
         """Return a range to read in the place of a visit to *key*, or None."""
@@ -303,6 +344,35 @@ class Client(Program):
         if "overlap-segments" in ACTIVE:
             segments = [segment._replace(end=segment.end + 1) for segment in segments]
         return call.segment_keys(prefix, segments, **options)
+
+    def _visit_range(self, read: RangeRead, history: KeyHistory) -> Script[None]:
+        """Read a range. Some clients then count, renew or delete items of the same kind as that of *history*."""
+        yield from self._read_range(read)
+        if not self._habits.whole_ranges or self._wishes.random() >= self._habits.whole_ranges:
+            return
+        items = Items(read.key, atomic=False)
+        alike = [one for one in self._keys if one.kind is history.kind and one.key in self.stale]
+        call = _RangeCall(self, {one.key: (one, self.stale[one.key]) for one in alike})
+        choice = self._wishes.random()
+        if history.kind is Kind.SESSION and choice < 0.4:
+            ttl = self._session_ttl() * (1 + self._wishes.random())
+            yield from self._try("renew", call.renew_page(items, None, ttl=ttl))
+        elif history.kind in (Kind.SESSION, Kind.CART) and choice < 0.7:
+            overwrite = history.kind is Kind.SESSION
+            steps = call.delete_page(items, None, start=read.start, stop=read.stop, overwrite=overwrite)
+            yield from self._try("delete range", steps)
+        else:
+            yield from self._count_item(items, history)
+
+    def _count_item(self, items: Items, history: KeyHistory) -> Script[None]:
+        """Count a range that can hold only one item, so that the number tells whether a listing would show it."""
+        name = history.key.removeprefix(items.head)
+        reading = history.begin_read()
+        steps = Call(self.core, self, _union).count_page(items, None, start=name, stop=name + b"\0", sloppy=False)
+        page = yield from self._try("count", steps)
+        if page is not None:
+            strict = excuses.is_strict(self._sim, Op.GET, [self._sim.options.r, 0, 0, 0, 0, 0])
+            judge.check_listed(history, reading, page[0], strict=strict and self.is_local(history))
 
     def _read_range(self, read: RangeRead) -> Script[None]:
         """Read a range of ordinary items, and report a get of each."""
