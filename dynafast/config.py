@@ -13,12 +13,12 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
-from itertools import permutations
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, cast
 
 from dynafast.address import DEFAULT_ADDRESS, Address, parse_address, split_addresses
 from dynafast.errors import ConfigError
+from dynafast.hosts import overlap_of_regions
 from dynafast.limits import (
     MEMORY_DEFAULT_MIB,
     MEMORY_MIN_MIB,
@@ -27,7 +27,7 @@ from dynafast.limits import (
     SEATS_MAX_COUNT,
     WEIGHT_MAX,
 )
-from dynafast.protocol import LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
+from dynafast.protocol import DEFAULT_ZONE, LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
 from dynafast.wording import parse_duration
 
 DEFAULT_PORT = DEFAULT_ADDRESS.port
@@ -122,9 +122,8 @@ def _regions(setting: str, value: object) -> str:
     names = value if isinstance(value, list) else [name.strip() for name in str(value).split(",")]
     if not 2 <= len(names) <= REGIONS_MAX_COUNT or not all(map(is_label, names)):
         raise ConfigError(f"{setting} must be 2 to {REGIONS_MAX_COUNT} names with commas, such as eu,us, got {value!r}")
-    for one, other in permutations(names, 2):
-        if other.startswith(one):
-            raise ConfigError(f"a zone of region {other!r} would be in region {one!r} too: rename one of the {setting}")
+    if (overlap := overlap_of_regions(names)) is not None:
+        raise ConfigError(f"{overlap}: rename one of the {setting}")
     return ",".join(names)
 
 
@@ -268,6 +267,7 @@ OPTIONS = {
     "partitions": Option(_partitions, "Q", "For a new cluster: number of partitions, a power of two."),
     "replicas": Option(_replicas, "N", "For a new cluster: replicas of each key."),
     "regions": Option(_regions, "NAME,...", "For a new cluster: regions, each with its own N, R and W.", "none"),
+    "primary": Option(_label, "NAME", "For a new cluster: the region in which atomic keys vote.", "all regions vote"),
     "r": Option(_replicas, "R", "For a new cluster: replicas that must respond to a get.", "a majority"),
     "w": Option(_replicas, "W", "For a new cluster: replicas that must store a put.", "a majority"),
 }
@@ -291,11 +291,14 @@ class ClusterConfig:
     r: int | None = None  # R: replicas that must answer a get; None: a majority of N
     w: int | None = None  # W: replicas that must store a put; None: a majority of N
     regions: str | None = None  # their names, with commas; N, R and W then apply to each
+    primary: str | None = None  # the one of them whose replicas vote on atomic keys; None: all do
 
     def __post_init__(self) -> None:
         _check_fields(self)
         if self.replicas > (most := SEATS_MAX_COUNT // max(1, len(self.region_names))):
             raise ConfigError(f"replicas must be in 1..{most} with the regions {self.regions}, got {self.replicas}")
+        if self.primary not in (None, *self.region_names):
+            raise ConfigError(f"primary must be one of the regions, as in --regions {self.primary},NAME")
         for setting, value in (("r", self.r), ("w", self.w)):
             if value is not None and value > self.replicas:
                 raise ConfigError(f"{setting} must be in 1..{self.replicas} (replicas), got {value}")
@@ -328,6 +331,7 @@ class ClusterWish:
     r: int | None = None
     w: int | None = None
     regions: str | None = None
+    primary: str | None = None
 
     def __post_init__(self) -> None:
         _check_fields(self)
@@ -360,6 +364,7 @@ def _in_force(cluster: ClusterConfig) -> dict[str, int | str | None]:
         "r": cluster.read_quorum,
         "w": cluster.write_quorum,
         "regions": cluster.regions,
+        "primary": cluster.primary,
     }
 
 
@@ -383,7 +388,7 @@ class NodeConfig:
     replace: str | None = None  # a dead member or host that this new node replaces; also the default of its name
     name: str | None = None
     weight: int = 1  # share of the data, relative to the other nodes
-    zone: str = "default"
+    zone: str = DEFAULT_ZONE
     host: str | None = None  # nodes with the same host count as one replica
     advertise: Address | None = None  # the address that others connect to; port 0: the port of ``listen``
     durability: Literal["group", "interval"] = "group"

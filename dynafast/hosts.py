@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import permutations
 from typing import Any
 
 from dynafast.address import host_of, is_loopback
@@ -30,6 +31,14 @@ def may_lose_host(staying: Mapping[Any, int], region: object, replicas: int, *, 
     """
     left = staying.get(region, 0)
     return left >= replicas or (closing and any(count > left for count in staying.values()))
+
+
+def overlap_of_regions(names: Iterable[str]) -> str | None:
+    """Say which two regions a zone could not tell apart, since it begins with the name of its region; None: none."""
+    for one, other in permutations(names, 2):
+        if other.startswith(one):
+            return f"a zone of region {other!r} would be in region {one!r} too"
+    return None
 
 
 def silent_regions(members: Collection[Member]) -> list[str]:

@@ -21,6 +21,7 @@ IS_COLLECTION, APPENDS, KEEPS_VALUE = 1, 2, 4  # the flags of a state in APPLY; 
 NO_NODE = 0xFFFF  # in the table of RING: no node serves this place
 LABEL_MAX = 64  # characters of the name of a node, a zone or a host
 ADDRESS_MAX = 300
+DEFAULT_ZONE = "default"
 LABEL_PATTERN = rf"[A-Za-z0-9._-]{{1,{LABEL_MAX}}}"
 
 _LABEL = re.compile(LABEL_PATTERN)
@@ -165,6 +166,9 @@ class Op(IntEnum):
     LEAVE = 30, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     STAY = 92, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REMOVE = 31, "name accept_loss", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    FAILOVER = 170, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    ADD_REGION = 171, "name first dry_run", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    MAY_GROW = 172, "regions members", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     WEIGHT = 32, "name weight", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PLAN = 33, "change", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     CHECK = 34, "", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
@@ -305,6 +309,7 @@ ERRORS: dict[str, Meaning] = {
     "alive": Meaning(),
     "too-few-hosts": Meaning(),
     "would-lose": Meaning(),
+    "would-fail-over": Meaning(),
     "config-mismatch": Meaning(),
 }
 _UNLISTED = Meaning(Next.ASK_ANOTHER)  # a code that a later release has added: nothing was done

@@ -657,7 +657,7 @@ cdef class Core:
                     self.hear(result[3], ticket.link.address)
             if ticket is self.ring_ticket:
                 self.ring_ticket = None
-                if isinstance(ticket.response, Done) and (self.region is None or ticket.link.region == self.region):
+                if isinstance(ticket.response, Done) and _is_in_region(self, ticket.link):
                     self.learn((<Done>ticket.response).result)
             if ticket.owner is not None and ticket.owner is not woken:
                 woken = ticket.owner
@@ -766,6 +766,11 @@ cpdef double check_timeout(double timeout_s) except -1:
     if not 0 < timeout_s <= TIMEOUT_MAX_MS / 1000:
         raise ConfigError(f"timeout must be in (0, {TIMEOUT_MAX_MS // 1000}] seconds, got {timeout_s!r}")
     return timeout_s
+
+
+cdef bint _is_in_region(Core core, Link link) except -1:
+    """Whether a node is in the client's region. A link without one is older than the regions of its cluster."""
+    return core.region is None or link.region is None or link.region == core.region
 
 
 cdef bint _would_change_region(Core core, Link link, Request request) except -1:

@@ -211,7 +211,7 @@ cdef class Accept(LeaderBallot):
         return LeaderBallot.ask_without_own_vote(self)
 
     cdef int won(self) except -1:
-        return self.agreement.chosen()
+        return self.agreement.chosen(self)
 
     cdef int lost(self) except -1:
         if self.implies_promise:            # the store has refused the only vote, so the outcome is known

@@ -48,7 +48,7 @@ from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED, Connection
 
 
 cdef class Ballot(Quorum):
-    """Asks all seats of a key. Each answer has the voter's record; a majority of seats on distinct hosts decides.
+    """Asks all voting seats of a key. Each response has the voter's record. A majority on distinct hosts decides.
 
     Fallbacks and copies without a seat have no vote. While fewer hosts than a majority serve the partition, all of its
     seats must answer.
@@ -64,9 +64,9 @@ cdef class Ballot(Quorum):
         self.object_key = object_key
         self.key = object_key[8:]
         self.partition = table.replica.partition_of(object_key)
-        if table.view.mine(self.partition) == 0:
-            raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
-        self.view = table.view
+        if table.voters.mine(self.partition) == 0:
+            raise RefusedError("this node serves no voting seat of the key's partition", code="no-seat")
+        self.view = table.voters
         self.enter_holders()
         self.wanted = self.view.quorums.seats_to_agree(self.hosts)
         self.need = self.view.quorums.hosts_to_agree(self.hosts)
@@ -98,6 +98,7 @@ cdef class Ballot(Quorum):
     cdef int heard(self, int place, SeatMask seats, Record record) except -1:
         """Count an answer: *record* is what the node had; None: nothing, or it does not matter."""
         cdef Slot *slot = &self.slots[place]
+        seats &= self.scope
         if slot.state == ASKED:
             slot.state = DONE if seats else FAILED
             slot.done_ns = self.table.now_ns
@@ -123,7 +124,7 @@ cdef class Ballot(Quorum):
     cdef OwnVote prepare_vote(self, OwnVote vote):
         vote.table = self.table
         vote.ballot = self
-        vote.seats = self.table.view.mine(self.partition)
+        vote.seats = self.table.voters.mine(self.partition)
         vote.object_key = self.object_key
         return vote
 
@@ -243,7 +244,7 @@ cdef class ChangeRequest(NodeOperation):
         """Respond with an error because there was no agreement."""
         details = {"time": self.table.clock.now()}
         if code in ("unavailable", "uncertain"):
-            details = self.table.view.explain(self.table.replica.partition_of(self.object_key), details)
+            details = self.table.voters.explain(self.table.replica.partition_of(self.object_key), details)
         return self.fail(code, message, details)
 
     cdef int refuse_as_agreed(self) except -1:

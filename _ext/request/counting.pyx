@@ -12,8 +12,8 @@ second host, both must respond.
 
 Agreements and copies are stricter: if fewer than Q hosts serve the partition, they need all N seats.
 
-With regions, an agreement needs a majority of all seats, but only a majority of their hosts. For example, three hosts
-keep the six seats of two regions while one is empty. Any two of them can agree.
+Where all regions vote, an agreement needs a majority of all seats, but only a majority of their hosts. For example,
+three hosts keep the six seats of two regions while one is empty. Any two of them can agree.
 
 May not: decide whose response counts, such as that of a fallback.
 """

@@ -34,7 +34,7 @@ __all__ = ["Proposal", "accept", "promise"]
 
 
 cdef inline SeatMask _seats(Coordinator coordinator, bytes key) noexcept:
-    return coordinator.view.mine(coordinator.replica.partition_of(key)) if is_atomic(key) else 0
+    return coordinator.voters.mine(coordinator.replica.partition_of(key)) if is_atomic(key) else 0
 
 
 cdef Record _load(Coordinator coordinator, bytes key, Local *local):

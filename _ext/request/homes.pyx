@@ -30,7 +30,7 @@ cdef class Homes:
 
     cdef Peer atomic_home(self, Py_ssize_t partition):
         """Return the home of the atomic keys, which all regions share, or None."""
-        return _first_writable(self.table.view.holders[partition])
+        return _first_writable(self.table.voters.holders[partition])
 
     cdef Peer responsive(self, Py_ssize_t partition):
         """Return the home, or while that is silent the replica that takes its writes, except for the updates."""

@@ -74,8 +74,10 @@ cdef class Quorum(NodeOperation):
         self.key = key
         self.object_key = object_key_of(position, key)
         self.partition = partition
-        if table.local_view is table.view or is_atomic(self.object_key):
+        if table.local_view is table.view:
             self.view = table.view
+        elif is_atomic(self.object_key):
+            self.view = table.voters
         else:
             self.view = table.local_view
         self.enter_holders()

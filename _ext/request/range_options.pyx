@@ -98,7 +98,7 @@ cdef int seats_needed(RequestTable table, dict options) except -1:
     if options.get("atomic"):
         if "r" in options or "pr" in options:
             raise BadRequestError("options r and pr do not apply to atomic items, which are read from a majority")
-        return majority(table.view.replicas)
+        return majority(table.voters.replicas)
     if options.get("majority"):
         need = max(need, majority(table.local_view.replicas))
     return max(need, primaries)

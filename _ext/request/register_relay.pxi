@@ -155,10 +155,10 @@ cdef class ChangeRelay(Forward):
         return not self.is_applied and (now_ns < self.lost_until_ns or self.awaits_seat())
 
     cdef bint awaits_seat(self) except -1:
-        return self.is_moving or self.table.view.is_moving(self.partition)
+        return self.is_moving or self.table.voters.is_moving(self.partition)
 
     cdef int begin_round(self) except -1:
-        self.left = silent_last(by_speed(self.table.view.holders[self.partition], only=True))
+        self.left = silent_last(by_speed(self.table.voters.holders[self.partition], only=True))
         self.is_moving = False
         self.rest_until_ns = 0
         return 0
@@ -175,7 +175,7 @@ cdef class ChangeRelay(Forward):
     # ---- asking
 
     cdef bint ask(self, Peer peer) except -1:
-        if peer in self.awaited or (peer.me and not self.table.view.mine(self.partition)):
+        if peer in self.awaited or (peer.me and not self.table.voters.mine(self.partition)):
             return False
         if self.change.is_own and self.change.name and self.valid_ns() <= 0:
             return False
@@ -369,7 +369,7 @@ cdef class ChangeRelay(Forward):
         if self.own_refusal is not None and (self.change.is_own or meaning(self.own_refusal[0]).unknown):
             return self.fail(self.own_refusal[0], self.own_refusal[1], self.own_refusal[2])
         details = {"moving": True} if self.awaits_seat() else None
-        return self.fail("unavailable", no_majority(self.table.view.holders[self.partition]), details)
+        return self.fail("unavailable", no_majority(self.table.voters.holders[self.partition]), details)
 
     cdef int fail(self, str code, str message, object details) except -1:
         if self.has_copies() and not meaning(code).unknown:

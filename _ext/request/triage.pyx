@@ -297,9 +297,9 @@ cdef class Triage:
         return self.took_values
 
     cdef bint leads_expiry(self, Py_ssize_t partition) except -1:
-        """Whether this node is the first replica that is up and has a verified clock."""
+        """Whether this node is the first voter that is up and has a verified clock."""
         cdef Peer peer
-        for peer in <tuple>self.table.view.holders[partition]:
+        for peer in <tuple>self.table.voters.holders[partition]:
             if peer.me or (peer.reachable() and peer.id not in self.unverified):
                 return peer.me
         return False
@@ -309,7 +309,7 @@ cdef class Triage:
 
         It may have left an agreement half done, or a full disk may keep repair from making the replicas equal.
         """
-        return not is_decided(record) or any([(<Peer>peer).full for peer in self.table.view.holders[partition]])
+        return not is_decided(record) or any([(<Peer>peer).full for peer in self.table.voters.holders[partition]])
 
     cdef uint64_t ripe_at(self, bytes key, Record record) noexcept:
         """Return the timestamp from which on *record* may be collected.

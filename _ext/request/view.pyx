@@ -1,7 +1,8 @@
 """Which nodes serve each partition, and which are its fallbacks, as one node sees it.
 
 The node writes the rows of a `View` when members or seats change, and the request path reads them. In a cluster
-with regions it keeps a second, *local* view, which has only the nodes and the seats of its own region.
+with regions it keeps a second, *local* view, which has only the nodes and the seats of its own region. With a primary
+region, a third view has only the *voting* seats. Every majority is counted in that view.
 
 May not: send anything, or decide which nodes should serve a partition.
 """

@@ -13,6 +13,7 @@ from dynafast._ext.codec import dumps, loads
 from dynafast.core.background.agenda import Agenda
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.entries import Entry, Membership
+from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.protocol import Op, Status
@@ -44,12 +45,16 @@ class Study:
     news_bytes: float
 
 
+_FACTS = ClusterFacts(cluster=bytes(16), partitions=1, replicas=1, read_quorum=1, write_quorum=1)
+
+
 class _Speaker:
     """The parts of a node that `Gossip` uses: stands for its `ClusterState` and `BackgroundRunner`, and for a peer."""
 
     def __init__(self, world: World, entry: Entry, known: Iterable[Entry]) -> None:
         self.world = world
         self.own = entry
+        self.facts = _FACTS
         self.membership = Membership([*known, entry])
         self.peers: list[_Speaker] = []
         self.link = self  # as a peer, it is always connected

@@ -20,7 +20,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import placement
 from dynafast.core.cluster.compatibility import own_release
 from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
-from dynafast.core.cluster.identity import ClusterFacts, Identity, load_entries, save
+from dynafast.core.cluster.identity import ClusterFacts, Identity, load, load_entries, save
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.connections.access import Credentials
 from dynafast.core.node import Node
@@ -223,6 +223,7 @@ class Cluster:
         host: str | None = None,
         id: bytes | None = None,
         told: list[Any] | None = None,
+        zone: str = "z",
     ) -> Member:
         """Start a new member, which then joins the cluster.
 
@@ -233,7 +234,9 @@ class Cluster:
         known = [] if seed is None else list(seed.node.cluster.membership.entries.values())
         if told is not None:
             known = [Entry.from_wire(fields) for fields in told]
-        self._install(member, self._new_entry(member, weight=weight, host=host, id=id), known)
+        if seed is not None:
+            self.facts = seed.node.cluster.facts
+        self._install(member, replace(self._new_entry(member, weight=weight, host=host, id=id), zone=zone), known)
         return member
 
     def _new_entry(self, member: Member, *, weight: int = 1, host: str | None = None, id: bytes | None = None) -> Entry:
@@ -258,7 +261,7 @@ class Cluster:
 
     def _boot(self, member: Member, own: Entry) -> None:
         member.node = Node(
-            identity=Identity(node=own.id, facts=self.facts),
+            identity=load(member.store),
             own=own,
             store=member.store,
             group=member.group,

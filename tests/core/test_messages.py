@@ -43,7 +43,7 @@ def test_a_response_has_its_declared_type(op):
         if response[0] == Op.OK:
             messages.decode(fields, KINDS[op], op.name).decode_response(response[2])
         else:
-            assert response[2] in ("unknown-node", "alive", "no-feed", "superseded")
+            assert response[2] in ("unknown-node", "alive", "no-feed", "superseded", "change-in-progress")
 
 
 @pytest.mark.parametrize("op", KINDS, ids=lambda op: op.name)

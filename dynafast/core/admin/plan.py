@@ -56,7 +56,11 @@ class Planner(RequestHandler):
     def _changed(self, members: list[Member], change: messages.PlannedChange) -> list[Member]:
         if change.change == "join" and change.weight and not change.name:
             zone = change.zone or min(members, key=lambda member: member.id).zone
-            if (problem := zone_problem(zone, self.cluster.facts.regions)) is not None:
+            if (
+                problem := zone_problem(
+                    zone, self.cluster.facts.regions, {entry.zone for entry in self.cluster.members()}
+                )
+            ) is not None:
                 raise RefusedError(problem, {"setting": "zone"}, code="config-mismatch")
             return [*members, Member(id=_NEW, weight=change.weight, zone=zone, host=_NEW_HOST)]
         if change.change in ("leave", "remove") and change.name and not (change.weight or change.zone):

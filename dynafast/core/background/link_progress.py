@@ -33,7 +33,7 @@ RECORDS = frozenset({Op.MERGE, Op.HINT, Op.READ, Op.STREAM})
 AWAITED = frozenset({Op.LIST, Op.SAME_ROOTS, Op.PAGE, Op.LOCAL_PAGE, Op.MATCH, Op.CONFIRM, Op.SETTLE, Op.LOAD})
 AWAITED |= {Op.WIDE_PAGE, Op.WIDE_LOCAL_PAGE}
 # Requests whose timeout is fixed, because a late response is useless: permits lapse, and clients or operators wait.
-FIXED = frozenset({Op.PERMIT, Op.LEAVE, Op.STAY, Op.REMOVE, Op.WEIGHT, Op.UPGRADE, Op.STANDBY})
+FIXED = frozenset({Op.PERMIT, Op.LEAVE, Op.STAY, Op.REMOVE, Op.WEIGHT, Op.UPGRADE, Op.STANDBY, Op.MAY_GROW})
 FIXED |= {Op.PUBLISH, Op.GOODBYE, Op.SUBSCRIPTIONS, Op.SCRIPTS}
 
 
@@ -114,7 +114,7 @@ class LinkProgress:
 
     def can_spare(self, peer: Peer) -> bool:
         """Whether every key has its usual quorums without the host of *peer*."""
-        view = self._cluster.view if peer.remote else self._cluster.local_view
+        view = self._cluster.voters if peer.remote else self._cluster.local_view
         if view.most <= max(view.quorums.usual, view.quorums.seats_to_agree(view.replicas)):
             return False
         return all(other.usable for other in view.peers if other.host != peer.host)

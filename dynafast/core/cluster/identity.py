@@ -3,7 +3,7 @@
 Reads and writes only through the store that it is given. Knows nothing of the file system, sockets or other nodes.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
@@ -16,6 +16,7 @@ from dynafast._ext.request.counting import Quorums
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.seats import repack
 from dynafast.errors import PeerProtocolError, StoreFormatError
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import HASH_NAME
 from dynafast.storage.interface import Batch, Family, Store, entries, walk
 
@@ -33,7 +34,10 @@ _PERMIT = b"permit"
 _PROTECTED = b"protected"
 _PROVISIONAL = b"provisional"
 _REMOVED = b"removed"
-_IN_REGIONS = " in regions"  # follows the name of the hash in a data directory with regions, and in a JOIN's response
+# One of these follows the name of the hash in a data directory with regions, and in a JOIN's response. A release
+# ignores the facts that it does not know, and would count other seats. But it refuses a hash that it does not know.
+_IN_REGIONS = " in regions"
+_WITH_PRIMARY = " in regions with a primary"
 _DELTA_SHARE_MAX = 1 / 4  # of the size of an entry's seats
 _LEAD_MS = 2_000  # timestamps are saved a second ahead
 
@@ -42,7 +46,7 @@ Given = dict[int, dict[int, tuple[bytes, int]]]  # partition -> seat -> (node th
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFacts:
-    """The facts that are fixed when a cluster is created, and are the same on all its nodes.
+    """The facts that are the same on all nodes of a cluster. They are fixed, except that regions may be added.
 
     Attributes:
         cluster: the id of the cluster, 16 bytes.
@@ -51,6 +55,7 @@ class ClusterFacts:
         read_quorum, write_quorum: R and W of requests that do not choose their own.
         hash: the name of the hash function that gives keys their positions.
         regions: their names; none in a cluster without regions (`dynafast.core.cluster.regions`).
+        primary: the name of the region whose seats alone vote; None: all seats do.
     """
 
     cluster: bytes
@@ -60,6 +65,7 @@ class ClusterFacts:
     write_quorum: int
     hash: str = HASH_NAME
     regions: tuple[str, ...] = ()
+    primary: str | None = None
 
     @property
     def region_count(self) -> int:
@@ -76,6 +82,16 @@ class ClusterFacts:
         """The quorums among the seats of all regions."""
         return Quorums(n=self.local_replicas, r=self.read_quorum, w=self.write_quorum, regions=range(self.region_count))
 
+    @property
+    def primary_region(self) -> int | None:
+        """The number of the primary region, if there is one."""
+        return None if self.primary is None else self.regions.index(self.primary)
+
+    @property
+    def voting(self) -> Quorums:
+        """The quorums among the seats that vote."""
+        return self.quorums if self.primary_region is None else self.quorums_in(self.primary_region)
+
     def quorums_in(self, region: int) -> Quorums:
         """Return the quorums with which the hosts of a region serve by themselves."""
         return Quorums(
@@ -83,21 +99,44 @@ class ClusterFacts:
             r=self.read_quorum,
             w=self.write_quorum,
             regions=range(region, region + 1),
-            is_local=bool(self.regions),
+            is_local=bool(self.regions) and self.primary is None,
         )
 
     def region_of(self, zone: str) -> int:
-        """Return the number of the region with whose name a member's zone begins."""
+        """Return the number of the region with whose name a member's zone begins.
+
+        Any other zone is in the first region, as are the nodes that a cluster had before it had regions.
+        """
         return next((number for number, name in enumerate(self.regions) if zone.startswith(name)), 0)
 
     def seats_in(self, region: int) -> range:
         """Return the numbers of a region's seats."""
         return range(region * self.local_replicas, (region + 1) * self.local_replicas)
 
-    def settings(self) -> dict[str, Any]:
-        """Return the facts as the settings with which the cluster was created."""
+    def grown_to(self, regions: Sequence[str]) -> Self:
+        """Return the facts with further regions. *regions* begins with those that the cluster has, if it has any.
+
+        The seats that voted before remain the only ones that do.
+        """
+        replicas = self.local_replicas * len(regions)
+        return replace(self, replicas=replicas, regions=tuple(regions), primary=self.primary or regions[0])
+
+    def can_grow_to(self, regions: Sequence[str]) -> bool:
+        """Whether *regions* are those of the cluster and some more, and the cluster may have these."""
+        is_longer = len(regions) > self.region_count and tuple(regions[: len(self.regions)]) == self.regions
+        fits = self.local_replicas * len(regions) <= SEATS_MAX_COUNT
+        return is_longer and fits and (self.primary is not None or not self.regions)
+
+    def settings(self, *, given_regions: object = None) -> dict[str, Any]:
+        """Return the facts as the settings that would create this cluster.
+
+        If a node's *given_regions* are those that the cluster had before it gained more, they count as the same.
+        """
+        regions = ",".join(self.regions) or None
+        if self.primary is not None and given_regions is not None and f"{regions},".startswith(f"{given_regions},"):
+            regions = str(given_regions)
         quorums = {"replicas": self.local_replicas, "r": self.read_quorum, "w": self.write_quorum}
-        return {"partitions": self.partitions, **quorums, "regions": ",".join(self.regions) or None}
+        return {"partitions": self.partitions, **quorums, "regions": regions, "primary": self.primary}
 
     def to_wire(self) -> dict[str, object]:
         """Return the map that joining nodes receive, and that data directories store."""
@@ -107,8 +146,9 @@ class ClusterFacts:
             "replicas": self.replicas,
             "r": self.read_quorum,
             "w": self.write_quorum,
-            "hash": self.hash + (_IN_REGIONS if self.regions else ""),
+            "hash": self.hash + (_WITH_PRIMARY if self.primary else _IN_REGIONS if self.regions else ""),
             **({"regions": list(self.regions)} if self.regions else {}),
+            **({"primary": self.primary} if self.primary else {}),
         }
 
     @classmethod
@@ -121,11 +161,14 @@ class ClusterFacts:
                 replicas=fields["replicas"],
                 read_quorum=fields["r"],
                 write_quorum=fields["w"],
-                hash=fields["hash"].removesuffix(_IN_REGIONS),
+                hash=fields["hash"].removesuffix(_WITH_PRIMARY).removesuffix(_IN_REGIONS),
                 regions=tuple(fields.get("regions", ())),
+                primary=fields.get("primary"),
             )
         except (AttributeError, KeyError, TypeError) as error:
             raise PeerProtocolError(f"malformed cluster settings: {error}") from error
+        if facts.primary not in (None, *facts.regions):
+            raise PeerProtocolError("malformed cluster settings: the primary is none of the regions")
         if facts.hash != HASH_NAME:
             raise PeerProtocolError(f"the cluster hashes keys with {facts.hash!r}, but this release uses {HASH_NAME!r}")
         return facts
@@ -154,10 +197,15 @@ def load(store: Store) -> Identity | None:
 def save(store: Store, identity: Identity, known: Iterable[Entry], *, number: int = 0) -> None:
     """Store an identity, the member entries *known* so far, and the initial GC epoch *number*. The caller syncs."""
     batch = Batch()
-    batch.put(Family.META, _IDENTITY, dumps({**identity.facts.to_wire(), "node": identity.node}))
+    put_identity(batch, identity)
     batch.put(Family.META, _EPOCH, number.to_bytes(8, "big"))
     put_entries(batch, known)
     store.write(batch)
+
+
+def put_identity(batch: Batch, identity: Identity) -> None:
+    """Add an identity to a batch."""
+    batch.put(Family.META, _IDENTITY, dumps({**identity.facts.to_wire(), "node": identity.node}))
 
 
 def put_entries(batch: Batch, known: Iterable[Entry]) -> None:

@@ -49,7 +49,8 @@ def tolerance_of(members: Collection[Member], facts: ClusterFacts) -> Tolerance:
         quorums = facts.quorums_in(region)
         masks = [seats[id] & quorums.scope for id in local]
         ordinary.append(_survived(masks, partial(_serves, quorums)) if local else None)
-    return Tolerance(_survived(seats.values(), facts.quorums.agrees), ordinary)
+    voting = [mask & facts.voting.scope for mask in seats.values() if mask & facts.voting.scope]
+    return Tolerance(_survived(voting, facts.voting.agrees), ordinary)
 
 
 def _serves(quorums: Quorums, votes: Votes, hosts: int) -> bool:

@@ -14,9 +14,9 @@ class Witnesses:
     """Two groups of hosts. Most hosts of either can vouch for a node.
 
     Attributes:
-        cluster: the hosts that also verify the time.
-        region: the hosts of the node's region, which must serve while it is cut off. There are none without regions, or
-            if the node's host is all of its region.
+        cluster: the hosts that also verify the time. With a primary region, these are its hosts alone.
+        region: the hosts of the node's region, which must serve while it is cut off. There are none without regions,
+            in the primary, or if the node's host is all of its region.
     """
 
     cluster: frozenset[str]
@@ -25,7 +25,8 @@ class Witnesses:
 
 def witnesses_of(cluster: ClusterState) -> Witnesses:
     """Return the witnesses of a node, by the members that it knows."""
-    everywhere = frozenset(entry.host for entry in cluster.members())
+    voting = frozenset(entry.host for entry in cluster.voting_members())
     local = frozenset(entry.host for entry in cluster.local_members())
-    has_region = bool(cluster.facts.regions) and len(local) > 1
-    return Witnesses(everywhere, local if has_region else frozenset())
+    is_primary = cluster.facts.primary is not None and local == voting
+    has_region = bool(cluster.facts.regions) and len(local) > 1 and not is_primary
+    return Witnesses(voting, local if has_region else frozenset())

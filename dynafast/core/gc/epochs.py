@@ -59,6 +59,8 @@ def view_hash(cluster: ClusterState) -> int:
     a node of release 0.5.0, which cannot tell them from changes.
     """
     rows: list[object] = [] if is_view_current(cluster) else [cluster.own.id]
+    if cluster.facts.primary is not None:
+        rows.append(len(cluster.facts.regions))
     is_mixed = cluster.is_mixed
     for id, entry in sorted(cluster.membership.entries.items()):
         shown = cluster.own if id == cluster.own.id else entry

@@ -75,7 +75,7 @@ class Availability(Component):
     def _unvouched(self) -> Counts:
         """Return the counts without those of the quorums that this node may not coordinate yet."""
         facts, may_coordinate = self.cluster.facts, self.runner.requests.may_coordinate
-        agreement = majority(facts.replicas)
+        agreement = majority(self.cluster.voters.replicas)
         needs = {
             "ordinary": {"read": facts.read_quorum, "write": facts.write_quorum},
             "atomic": {"read": agreement, "write": agreement},
@@ -90,7 +90,7 @@ class Availability(Component):
 
     def _compute(self, readers: _Voters, writers: _Voters) -> Counts:
         facts = self.cluster.facts
-        view = self.cluster.view
+        view = self.cluster.voters
         local_view = self.cluster.local_view
         examples = dict(zip(self._layouts, range(facts.partitions), strict=True))
         ordinary, atomic = {"read": 0, "write": 0}, {"read": 0, "write": 0}

@@ -31,7 +31,7 @@ from dataclasses import dataclass
 
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms
 from dynafast._ext.request.counting import majority
-from dynafast._ext.request.view import Peer
+from dynafast._ext.request.view import Peer, count_hosts
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.state import ClusterState
@@ -112,7 +112,7 @@ class Timekeeper(BackgroundTask):
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
         """See `Component`."""
         self._witnesses = witnesses_of(self.cluster)
-        self._clock.alone = len(self._witnesses.cluster) == 1
+        self._clock.alone = count_hosts(self.cluster.view.peers) == 1
         if self._clock.alone:
             self._clock.verified, self._clock.ahead = True, False
             self._vouch()

@@ -7,5 +7,6 @@
 * `join`, `join_server`: the new node's side of a join, and the member's.
 * `reachability`: gives no seat to a node before a member has reached it.
 * `member_changes`: the requests to leave, to remove a dead node, and to set a weight.
+* `region_growth`: adds a region to a running cluster.
 * `leave`: empties a node that was told to leave.
 """

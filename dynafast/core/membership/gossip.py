@@ -4,6 +4,9 @@ Source: Dynamo (SOSP 2007), section 4.8. Once a second a node compares a hash of
 the hashes differ, the two compare digests, and exchange the entries that differ. After news the next exchanges follow
 quickly and begin with the digests, so that a change reaches all nodes of a small cluster in a fraction of a second.
 
+With a primary region, these exchanges also carry the names of all regions. So a node hears of a new region no later
+than of the entries that name its seats.
+
 An entry travels whole, so the quick exchanges slow down while they carry entries with many seats. Twice the seats take
 twice as long to move, and would otherwise send four times the bytes.
 """
@@ -11,6 +14,7 @@ twice as long to move, and would otherwise send four times the bytes.
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import TypeVar
 
 from dynafast import messages
 from dynafast._ext.request.view import Peer
@@ -32,6 +36,8 @@ QUICK_PERIOD_NS = 50_000_000  # after news, for `QUICK_EXCHANGES` exchanges
 QUICK_EXCHANGES = 6
 RESPONSE_MS = 3_000
 TELL_MS = 1_000  # for a peer to confirm a removal
+
+_Message = TypeVar("_Message", bound=messages.GossipRegions)
 
 
 class Gossip(BackgroundTask):
@@ -56,7 +62,7 @@ class Gossip(BackgroundTask):
     def _handle(self, connection: Connection, id: int, request: messages.Gossip) -> None:
         response = self.receive(request.message)
         if response:
-            connection.reply(id, response)
+            connection.reply(id, self._with_regions(response))
         else:  # a node that tells of a removal counts the peers that have it on disk
             self.runner.after_sync(lambda: connection.reply(id, response))
 
@@ -93,6 +99,7 @@ class Gossip(BackgroundTask):
             PeerProtocolError: the message is malformed.
             StoreError: the store has refused the entries. They count, but a restart will forget them.
         """
+        self._take_regions(message.get("regions", []))
         if "hash" in message:
             return {"same": message["hash"] == self.cluster.membership.hash}
         if "entries" in message:
@@ -103,6 +110,23 @@ class Gossip(BackgroundTask):
             raise PeerProtocolError("a gossip message must have a hash, entries or digests")
         send, want = self.cluster.membership.compare(message["digests"], message.get("removed"))
         return {"entries": [entry.to_wire() for entry in send], "want": want}
+
+    def _regions(self) -> list[str] | None:
+        facts = self.cluster.facts
+        return None if facts.primary is None else list(facts.regions)
+
+    def _with_regions(self, message: _Message) -> _Message:
+        if (regions := self._regions()) is not None:
+            message["regions"] = regions
+        return message
+
+    def _take_regions(self, regions: list[str]) -> None:
+        """Raises StoreError. The node that has added a region has it on its disk, so this one need not sync first."""
+        if regions and self.cluster.facts.can_grow_to(regions):
+            facts = self.cluster.facts.grown_to(regions)
+            self.cluster.save_facts(facts)
+            self.cluster.grow(facts)
+            self.hurry()
 
     def lacks(self, removals: list[bytes]) -> bool:
         """Return whether this node has not heard of all *removals* of a peer."""
@@ -168,13 +192,14 @@ class Gossip(BackgroundTask):
         asked_ns = self.runner.now_ns
 
         def done(result: GossipResponse | None, _error: DynafastError | None) -> None:
-            if result is not None and result.get("same"):
+            if result is not None and result.get("same") and result.get("regions") == self._regions():
                 self.cluster.save_entries()
                 self._note_comparison(asked_ns)
             elif peer.link is not None:
                 self._exchange([peer])
 
-        request = messages.Gossip({"hash": self.cluster.membership.hash, "entries": []})
+        hashed: GossipMessage = {"hash": self.cluster.membership.hash, "entries": []}
+        request = messages.Gossip(self._with_regions(hashed))
         self.runner.call(peer, request, RESPONSE_MS, done, routine=True)
 
     def _exchange(self, peers: list[Peer], then: Callable[[], None] = lambda: None) -> None:
@@ -184,17 +209,23 @@ class Gossip(BackgroundTask):
             self.runner.admission.absorb(partial(self._take_differences, peer, result, asked_ns))
 
         membership = self.cluster.membership
-        request = messages.Gossip({"digests": membership.digests(), "removed": membership.removed_hash})
+        digests: GossipMessage = {"digests": membership.digests(), "removed": membership.removed_hash}
+        request = messages.Gossip(self._with_regions(digests))
         self.runner.ask_all(dict.fromkeys(peers, request), RESPONSE_MS, lambda _responses: then(), heard=heard)
 
     def _take_differences(self, peer: Peer, result: GossipResponse | None, asked_ns: int) -> None:
         if result is None:
             return  # a later exchange asks again
+        try:
+            self._take_regions(result.get("regions", []))
+        except StoreError as error:
+            self.cluster.trace("store.refused", what="regions", error=str(error))
+            return
         self._take(result.get("entries", []))
         self._note_comparison(asked_ns)
         known = self.cluster.membership.entries
         if wanted := [known[id].to_wire() for id in result.get("want", []) if id in known]:
-            self.runner.call(peer, messages.Gossip({"entries": wanted}), RESPONSE_MS)
+            self.runner.call(peer, messages.Gossip(self._with_regions(GossipMessage(entries=wanted))), RESPONSE_MS)
 
     def _note_comparison(self, asked_ns: int) -> None:
         self.compared_ns = max(self.compared_ns, asked_ns)

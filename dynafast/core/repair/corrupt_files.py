@@ -165,10 +165,7 @@ class FileRepair(BackgroundTask):
                 served[partition] |= seats
                 if seats and partition not in corrupt:
                     intact.add(partition)
-        every_seat = (1 << cluster.facts.replicas) - 1
-        safe = [
-            p for p in ready if p in intact and served[p] | cluster.view.own[p] == every_seat and cluster.view.own[p]
-        ]
+        safe = [p for p in ready if p in intact and self._is_accounted_for(p, served[p])]
         safe += [partition for partition in partitions if cluster.replica.mode(partition) == MODE_NONE]
         if safe:
             self._clear(self._still_corrupt(safe))
@@ -178,8 +175,14 @@ class FileRepair(BackgroundTask):
             if partition not in safe:
                 raise DynafastError(self._obstacle(partition) or f"partition {partition} is moving between nodes")
 
+    def _is_accounted_for(self, partition: int, served: int) -> bool:
+        """Whether this node has a seat, and others have stated all the rest that matter: *served*, as bits."""
+        own = self.cluster.view.own[partition]
+        scope, _ = self.cluster.sources_of_repair(partition)
+        return bool(own) and not scope & ~(own | served)
+
     def _others(self, partition: int) -> list[Peer]:
-        return [peer for peer, _ in self.cluster.view.seats(partition) if not peer.me]
+        return self.cluster.sources_of_repair(partition)[1]
 
     def _obstacle(self, partition: int) -> str | None:
         """Return why the other seats of a partition cannot be asked, or None."""

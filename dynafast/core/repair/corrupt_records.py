@@ -125,11 +125,10 @@ class CorruptionRepair(BackgroundTask):
         if is_atomic_key(object_key):
             self.begin_epoch()
         found, intact, responded = Record(), 0, False
-        unseen = (1 << self.cluster.facts.replicas) - 1 & ~self.cluster.view.own[partition]
+        scope, others = self.cluster.sources_of_repair(partition)
+        unseen = scope & ~self.cluster.view.own[partition]
         corrupt_too = 0
-        for peer, _ in self.cluster.view.seats(partition):
-            if peer.me:
-                continue
+        for peer in others:
             record = yield from self._copy_at(peer, partition, object_key)
             # The seats are asked for after the record, so that the record counts for them.
             [(_, seats)] = yield from Ask(peer, messages.Roots([partition]))
@@ -144,7 +143,7 @@ class CorruptionRepair(BackgroundTask):
         # A seat that was given to this node cannot respond either: it is taken only once the record is repaired.
         silent = unseen & ~lost & ~self._seats_coming(partition)
         if silent:
-            raise DynafastError(f"no response for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
+            raise DynafastError(f"no response for {silent.bit_count()} of {scope.bit_count()} seats")
         if unseen or corrupt_too or not responded:
             found = found.merge((yield from self._left_over(partition, object_key)))
         if object_key not in replica.corrupt_keys:

@@ -6,6 +6,8 @@ of the partition, the claimant compares its records with every node that keeps a
 seat, with k one higher. From its consent on, a node no longer counts the removed node in quorums. So the claimant finds
 every write that the removed node has acknowledged together with a node that consents.
 
+With a primary region, the seats of the same region are usually enough (`seats_to_consult`).
+
 Two other seats are claimed in the same way. If a node is removed before it takes a seat that it was given, the giver
 claims that seat back. And a target claims a seat that no member entry has named for a while: all members must consent.
 """
@@ -20,6 +22,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster import identity
+from dynafast.core.cluster.regions import seats_to_consult
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
@@ -143,8 +146,17 @@ def consenters(cluster: ClusterState, seat: Seat) -> list[bytes]:
         # Nobody knows who took it last, so every member must confirm that it knows of no owner.
         concerned = {entry.id for entry in cluster.membership.members()}
     else:
-        concerned = {*cluster.seats.holders(seat.partition), *cluster.targets(seat.partition)}
+        scope = _scope(cluster, seat)
+        groups = [group for group in cluster.seat_groups(seat.partition) if scope >> group.seats.start & 1]
+        concerned = {id for group in groups for id in (*group.owners, *group.targets)}
     return sorted(concerned - {cluster.own.id})
+
+
+def _scope(cluster: ClusterState, seat: Seat) -> int:
+    """Return the seats that must be accounted for in the claim of *seat*, as bits."""
+    region = cluster.facts.seats_in(seat.seat // cluster.facts.local_replicas)
+    unserved = [number for number in region if number not in cluster.seats.owners[seat.partition]]
+    return seats_to_consult(cluster.facts, sum(1 << number for number in {seat.seat, *unserved}))
 
 
 class Asked(NamedTuple):
@@ -171,12 +183,14 @@ class Consents:
 
     Attributes:
         holders: the nodes that served the partition when the claim began.
+        scope: the seats that must be accounted for, as bits.
         stated: the seats that are accounted for, as bits.
         keepers: the nodes that keep records of the partition, in the order in which to compare with them.
         obstacle: what must happen before the seat can be taken; None: all have consented.
     """
 
     holders: list[bytes]
+    scope: int
     stated: int
     keepers: list[bytes] = field(default_factory=list)
     obstacle: str | None = None
@@ -192,7 +206,10 @@ def claim(cluster: ClusterState, seats: list[Seat], asked: Asked) -> Generator[S
     for id in asked.needed:
         if cluster.peers[id].link is None:
             raise WaitError(f"{cluster.peers[id].name} must consent to the claim of a seat, and cannot be reached")
-    outcomes = {seat: Consents(cluster.seats.holders(seat.partition), _accounted(cluster, seat)) for seat in seats}
+    outcomes = {
+        seat: Consents(cluster.seats.holders(seat.partition), _scope(cluster, seat), _accounted(cluster, seat))
+        for seat in seats
+    }
     removals = cluster.membership.removals()
     for id in (*asked.needed, *asked.others):
         peer, conceded = cluster.peers[id], []
@@ -211,7 +228,7 @@ def claim(cluster: ClusterState, seats: list[Seat], asked: Asked) -> Generator[S
             yield from Ask(cluster.peers[consenter], messages.Unclaim(conceded))
     for outcome in outcomes.values():
         outcome.keepers = [peer.id for peer in best_first(cluster.peers[id] for id in outcome.keepers)]
-        if outcome.obstacle is None and outcome.stated != (1 << cluster.facts.replicas) - 1:
+        if outcome.obstacle is None and outcome.scope & ~outcome.stated:
             outcome.obstacle = "another seat of the partition is moving between other nodes"
     return list(outcomes.values())
 

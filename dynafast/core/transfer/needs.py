@@ -28,8 +28,8 @@ class Needs:
             return True
         if not groups:
             return False
-        lost = partition in cluster.seats.lost and self.lost_seat(partition) is not None
-        return lost or self.giver(partition) is not None
+        unserved = {**cluster.seats.lost.get(partition, {}), **cluster.seats.vacant(partition)}
+        return self._inherited(partition, unserved) is not None or self.giver(partition) is not None
 
     def is_outdated(self, transfer: Transfer) -> bool:
         """Whether the seat of *transfer* is taken, or its giver or a donor is gone, whose seats must be claimed."""
@@ -56,7 +56,12 @@ class Needs:
         back = self.given_back(partition)
         if back is not None:
             return back
-        lost = sorted({**cluster.seats.lost.get(partition, {}), **self._vacant(partition)}.items())
+        return self._inherited(partition, {**cluster.seats.lost.get(partition, {}), **self._vacant(partition)})
+
+    def _inherited(self, partition: int, unserved: dict[int, int]) -> Seat | None:
+        """Return the first of the *unserved* seats that falls to this node. Each is given with its last k."""
+        cluster = self._cluster
+        lost = sorted(unserved.items())
         shares: list[tuple[tuple[int, int], bytes]] = []
         for group in cluster.seat_groups(partition) if lost else ():
             of_group = [(seat, k) for seat, k in lost if seat in group.seats]

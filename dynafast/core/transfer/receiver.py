@@ -145,10 +145,10 @@ class TransferReceiver(BackgroundTask):
             return False
         if not self._transfers:
             return True
-        view = self.cluster.view
-        if not self._blockers.block_all or not any(view.own):
+        if not self._blockers.block_all or not any(self.cluster.view.own):
             return False
-        return 2 * sum(peer.usable for peer in view.peers) >= len(view.peers)
+        peers = self.cluster.deciding_peers()
+        return 2 * sum(peer.usable for peer in peers) >= len(peers)
 
     def _note_pause(self) -> None:
         may_pause = self._transfers and (self._paused or is_short_of_space(self.cluster))
