@@ -166,9 +166,9 @@ class Op(IntEnum):
     LEAVE = 30, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     STAY = 92, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REMOVE = 31, "name accept_loss", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
-    FAILOVER = 170, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
-    ADD_REGION = 171, "name first dry_run", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
-    MAY_GROW = 172, "regions members", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    FAILOVER = 190, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    ADD_REGION = 191, "name first dry_run", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    MAY_GROW = 192, "regions members", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     WEIGHT = 32, "name weight", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PLAN = 33, "change", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     CHECK = 34, "", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
