@@ -12,8 +12,8 @@ def compare_rows(
     tables: list[dict[bytes, tuple[int, bool]]], last: bytes | None, atomic: bool, values: bool
 ) -> tuple[list[bytes], list[bytes]]: ...
 def live_keys(
-    page: list[tuple[bytes, bytes | CorruptRecordError]], prefix: bytes, now: int
-) -> tuple[list[bytes], int]: ...
+    entries: list[tuple[bytes, bytes | CorruptRecordError]], now: int, *, atomic: bool, hidden: bytes | None
+) -> tuple[list[bytes], bytes, int]: ...
 
 @final
 class Listing:

@@ -6,7 +6,7 @@ from rocksdict import ReadOptions
 from dynafast._ext.staging import StagedWrites
 from dynafast._ext.storage.lookup import Lookup
 from dynafast.errors import CorruptRecordError
-from dynafast.storage.interface import Family
+from dynafast.storage.interface import Family, Matches
 
 __all__ = ["PAUSE_MAX_NS", "PIECE_NS", "READAHEAD", "SCAN_COUNT_MIN", "ScanWaits", "Scanner", "read_options"]
 
@@ -45,3 +45,4 @@ class Scanner:
     def scan(
         self, family: Family, start: bytes, end: bytes | None, *, limit: int, reverse: bool = False
     ) -> list[tuple[bytes, bytes | CorruptRecordError]]: ...
+    def scan_matching(self, start: bytes, end: bytes, prefixes: tuple[bytes, ...], *, limit: int) -> Matches: ...

@@ -7,7 +7,7 @@ which a client waits for. Any other scan of records is background work.
 from rocksdict import Rdict, RdictIter, ReadOptions
 
 from dynafast.errors import CorruptRecordError
-from dynafast.storage.interface import POSITION_SIZE, SCAN_COUNT_MAX, SCAN_SIZE, Family
+from dynafast.storage.interface import POSITION_SIZE, SCAN_COUNT_MAX, SCAN_SIZE, Family, Matches
 
 from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport int64_t
@@ -22,6 +22,7 @@ from dynafast._ext.staging cimport StagedWrites
 cdef enum:
     READAHEAD_NS = 1_000_000_000    # scans read ahead for this long after one has waited
     SOON_NS = 1_000_000             # the event loop cannot sleep for less than this
+    MATCHING_NS = 500_000           # after this time, `scan_matching` examines no further key
 
 READAHEAD = 64 * 1024               # a disk takes about as long for this as for one block
 PIECE_NS = 3_000_000                # how long one piece of background work should wait
@@ -121,7 +122,7 @@ cdef class ScanWaits:
 
 @cython.final
 cdef class Scanner:
-    """Implements `Store.scan` for RocksDB.
+    """Implements `Store.scan` and `Store.scan_matching` for RocksDB.
 
     Args:
         staged: the store's staged writes.
@@ -177,9 +178,31 @@ cdef class Scanner:
             self.waits.note(_now_ns(), waited_ns, len(found), is_range)
         return found
 
+    def scan_matching(self, bytes start not None, bytes end not None, tuple prefixes not None, *, Py_ssize_t limit):
+        """See `Store`."""
+        cdef int64_t begun_ns
+        if self.staged.count:
+            self.submit()
+        begun_ns = self.start_timing()
+        options = read_options(end, is_range=False, read_ahead=begun_ns < self.waits.read_ahead_until_ns)
+        try:
+            found = _read_matching(self.families[_OBJECTS], options, start, prefixes, limit)
+        except Exception as error:
+            raise self.failed(error) from error
+        self.waits.note(_now_ns(), self.waited_since(begun_ns), found.examined, False)
+        return found
+
+
+cdef tuple _entry(bytes key, bytes stored):
+    """Return a key with its value. The error takes the place of a corrupt value."""
+    try:
+        return key, unseal(key, stored)
+    except CorruptRecordError as error:
+        return key, error
+
 
 cdef list _read(object column_family, object options, bytes start, Py_ssize_t limit, bint reverse):
-    """Return the entries from *start* on, or with *reverse* down to it. The error takes the place of a corrupt value.
+    """Return the entries from *start* on, or with *reverse* down to it.
 
     An iterator keeps the directory locked. This one ends with the call, since no traceback holds a compiled local.
     """
@@ -200,10 +223,43 @@ cdef list _read(object column_family, object options, bytes start, Py_ssize_t li
             break
         stored = _value(iterator)
         size += len(stored)
-        try:
-            found.append((key, unseal(key, stored)))
-        except CorruptRecordError as error:
-            found.append((key, error))
+        found.append(_entry(key, stored))
         advance(iterator)
     _status(iterator)
     return found
+
+
+cdef bint _has_prefix(bytes key, tuple prefixes) except -1:
+    """Whether an object key has one of *prefixes* behind its position."""
+    cdef bytes prefix
+    for prefix in prefixes:
+        if len(key) - _POSITION_SIZE < len(prefix):
+            continue
+        if memcmp(PyBytes_AS_STRING(key) + _POSITION_SIZE, PyBytes_AS_STRING(prefix), len(prefix)) == 0:
+            return True
+    return False
+
+
+cdef object _read_matching(object column_family, object options, bytes start, tuple prefixes, Py_ssize_t limit):
+    """Do as `_read`, but return `Matches`, and take only their values from RocksDB."""
+    cdef list found = []
+    cdef Py_ssize_t size = 0, examined = 0
+    cdef bytes key, stored
+    iterator = _iterate(column_family, options)
+    _seek(iterator, start)
+    # An iterator loads a large value even if nobody asks for it. Its size is then unknown, so time bounds the work.
+    cdef int64_t until_ns = _now_ns() + MATCHING_NS
+    while True:
+        key = _key(iterator)
+        if key is None:
+            break
+        examined += 1
+        if _has_prefix(key, prefixes):
+            stored = _value(iterator)
+            size += len(stored)
+            found.append(_entry(key, stored))
+        if examined >= limit or size >= _SCAN_SIZE or _now_ns() >= until_ns:
+            break
+        _next(iterator)
+    _status(iterator)
+    return Matches(found, key, examined)

@@ -73,6 +73,20 @@ class Space(NamedTuple):
     spare: int
 
 
+class Matches(NamedTuple):
+    """What `Store.scan_matching` has found.
+
+    Attributes:
+        entries: the objects that match, as `Store.scan` returns them.
+        last: the last key that was examined; None if the range has no more.
+        examined: how many keys were examined.
+    """
+
+    entries: list[tuple[bytes, bytes | CorruptRecordError]]
+    last: bytes | None
+    examined: int
+
+
 @dataclass(slots=True)
 class Batch:
     """Changes that are applied in order, all or none of them.
@@ -223,6 +237,13 @@ class Store(Protocol):
         Raises:
             CorruptRecordError: a damaged file hides a part of the range, so it is unknown which keys are there.
             StoreError: the disk cannot be read.
+        """
+
+    def scan_matching(self, start: bytes, end: bytes, prefixes: tuple[bytes, ...], *, limit: int) -> Matches:
+        """Examine the first objects of a range, and return those with one of *prefixes* behind their position.
+
+        The values of the others are not checked. This examines at most *limit* keys, and ends early if their values are
+        large. Errors as for `scan`.
         """
 
     @property

@@ -11,12 +11,14 @@ from dynafast._ext.checksum import SEAL_SIZE, seal, try_unseal, unseal
 from dynafast._ext.staging import StagedWrites
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import (
+    POSITION_SIZE,
     SCAN_COUNT_MAX,
     SCAN_SIZE,
     Batch,
     CorruptFile,
     Family,
     Journal,
+    Matches,
     Place,
     Space,
     Until,
@@ -156,6 +158,13 @@ class MemoryStore:
             size += len(stored)
             result.append((key, try_unseal(key, stored)))
         return result
+
+    def scan_matching(self, start: bytes, end: bytes, prefixes: tuple[bytes, ...], *, limit: int) -> Matches:
+        """See `Store`."""
+        page = self.scan(Family.OBJECTS, start, end, limit=limit)
+        size = sum(len(self._stored[Family.OBJECTS][key]) for key, _ in page)
+        last = page[-1][0] if len(page) == limit or size >= SCAN_SIZE else None
+        return Matches([entry for entry in page if entry[0].startswith(prefixes, POSITION_SIZE)], last, len(page))
 
     def sync(self) -> int:
         """See `Store`."""

@@ -63,9 +63,10 @@ class RocksStore(Database):
     def __init__(self, path: Path, budget: Budget | None = None) -> None:
         super().__init__(path, budget or Budget())
         self._logs: WalSyncer | None = None  # syncs the logs on Linux; None on other systems
-        # See `Store`. These two are bound here, so that no Python code runs for a read.
+        # See `Store`. These are bound here, so that no Python code runs for a read.
         self.peek = self._lookup.peek
         self.scan = self._scanner.scan
+        self.scan_matching = self._scanner.scan_matching
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
         self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)

@@ -122,6 +122,29 @@ def test_the_matrix_sees_changes_and_keys() -> None:
 
 
 @pytest.mark.parametrize("port", PORTS)
+def test_a_pattern_finds_only_the_keys_of_a_prefix_token(port: str) -> None:
+    cluster = node()
+    connect(cluster, port, "write").ask(b"SET", OTHER, b"v")
+    pipe = connect(cluster, port, "shop-write")
+    pipe.ask(b"SET", OWN, b"v")
+    for pattern in (OWN, OWN[:1] + b"*", OWN[:-1] + b"?", b"*"):
+        assert pipe.ask(b"KEYS", pattern) == [OWN]
+    assert pipe.ask(b"KEYS", OTHER + b"*") == []
+
+
+@pytest.mark.parametrize("port", PORTS)
+def test_a_pattern_reaches_no_other_kind_of_key(port: str) -> None:
+    pipe = connect(node(), port, "write")
+    pipe.ask(b"SELECT", b"1")
+    pipe.ask(b"SET", b"in-1", b"v")
+    pipe.ask(b"SELECT", b"0")
+    pipe.ask(b"SET", b"\xffa*b", b"v")
+    assert pipe.ask(b"KEYS", b"\xffa\\*b") == pipe.ask(b"KEYS", b"\xff*") == [b"\xffa*b"]
+    for start in (ATOMIC_PREFIX, database_prefix(1), ATOMIC_PREFIX + database_prefix(1)):
+        assert pipe.ask(b"KEYS", start + b"*") == []
+
+
+@pytest.mark.parametrize("port", PORTS)
 def test_counts_tell_a_prefix_token_nothing_about_other_keys(port: str) -> None:
     cluster = node()
     pipe = connect(cluster, port, "shop-write")

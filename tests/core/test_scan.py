@@ -12,7 +12,7 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.keys import items_prefix
 from dynafast.core.background.conversation import Ask
 from dynafast.core.requests.comparison import RootComparison
-from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_at
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Family, object_key
 from tests.core.harness import Cluster, Member
@@ -156,11 +156,12 @@ def test_a_verdict_is_void_once_the_seats_of_this_node_have_changed(*, has_chang
     assert isinstance(next(comparison.seats_if_same(peer, 1), None), Ask) == has_changed
 
 
-def test_empty_partitions_are_read_in_steps_too() -> None:
-    cluster = Cluster(3, partitions=64)
+@pytest.mark.parametrize(("partitions", "values"), [(64, True), (1024, False)])
+def test_empty_partitions_are_read_in_steps_too(partitions: int, *, values: bool) -> None:
+    cluster = Cluster(3 if values else 1, partitions=partitions)
     admission = cluster.members[0].node.runner.admission
     with patch.object(admission, "later", wraps=admission.later) as later:
-        assert cluster.client(0).ask(Op.SCAN, None)[2][CURSOR] is None
+        assert cluster.client(0).ask(Op.SCAN, {"values": values})[2][CURSOR] is None
     assert sum(bool(call.kwargs.get("awaited")) for call in later.call_args_list) >= 3
 
 
@@ -193,7 +194,7 @@ def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeyp
         monkeypatch.setattr(node.runner.admission, name, partial(hold_back, getattr(node.runner.admission, name)))
     node.runner._ticks[tick] = tick
     begun = cluster.now_ns
-    first = cluster.client(0).ask(Op.SCAN, None)
+    first = cluster.client(0).ask(Op.SCAN, {"values": True})
     assert first[0] == Op.OK, first
     assert first[2][CURSOR] is not None
     assert cluster.now_ns - begun < 1_000_000_000
@@ -291,3 +292,50 @@ def test_a_cursor_of_another_cluster_is_refused() -> None:
         "bad-request",
         "the cursor is corrupt, or belongs to another cluster: scan from the beginning",
     ]
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("prefix", [b"", ATOMIC_PREFIX])
+def test_few_keys_take_one_page_and_few_reads_of_the_store(nodes, prefix):
+    cluster = Cluster(nodes, partitions=256)
+    member = cluster.members[0]
+    with patch.object(member.store, "scan_matching", wraps=member.store.scan_matching) as reads:
+        assert cluster.client(0).ask(Op.SCAN, {"prefix": prefix})[2][CURSOR] is None
+    assert 4 <= reads.call_count <= 16
+
+
+def test_the_records_of_other_keys_are_not_decoded():
+    cluster = Cluster(1)
+    for key in (b"cart:1", b"user:1"):
+        put(cluster.client(0), key, b"value")
+    damage(cluster.members[0], b"user:1")
+    assert scanned(cluster.client(0), prefix=b"cart:") == [b"cart:1"]
+    with pytest.raises(AssertionError, match="unavailable"):
+        scanned(cluster.client(0), prefix=b"user:")
+
+
+@injected(["skip-repair"])
+@pytest.mark.parametrize("prefix", [b"", ATOMIC_PREFIX])
+def test_a_piece_of_many_partitions_ends_before_one_that_differs(prefix):
+    cluster = Cluster(2, replicas=2, partitions=128)
+    missed = {partition: prefix + b"missed-%d" % partition for partition in (1, 7, 8, 63, 64, 65, 127)}
+    for partition, key in missed.items():
+        _write_locally(cluster.members[1], (partition << 57) + 9, key, b"value")
+    assert scanned(cluster.client(0), prefix=prefix, r=2) == list(missed.values())
+
+
+def test_a_scan_asks_again_if_its_seats_change_between_two_pieces():
+    cluster = Cluster(1, partitions=2)
+    member = cluster.members[0]
+    for number in range(3):
+        _write_locally(member, number, b"large", bytes(300_000))
+    view = member.node.cluster.view
+    read = member.store.scan_matching
+
+    def lose_a_seat(*arguments, limit):
+        view.set_row(1, [], [], [])
+        return read(*arguments, limit=limit)
+
+    with patch.object(member.store, "scan_matching", lose_a_seat):
+        page = cluster.client(0).ask(Op.SCAN, None)[2]
+    assert page[CURSOR] == cursor_at(cluster.facts.cluster, 1, b"")

@@ -380,3 +380,20 @@ def test_staged_writes_count_as_unsynced_once_accepted_and_survive_a_reopening(r
     store = rig.open()
     assert store.get(b"k") == b"value"
     store.close()
+
+
+@pytest.mark.parametrize("limit", [1, 3, 100])
+def test_scan_matching_returns_the_objects_with_a_prefix_behind_their_position(store: Store, limit: int) -> None:
+    names = [b"a", b"ab", b"abc", b"b", b"c", b"cab"]
+    keys = [bytes([position]) * 8 + name for position in b"`abc" for name in names]
+    for key in keys:
+        store.put(key, b"v" + key)
+    found, examined, start = [], 0, b"a"
+    while start is not None:
+        matches = store.scan_matching(start, b"c", (b"ab", b"c"), limit=limit)
+        assert matches.examined <= limit
+        found += matches.entries
+        examined += matches.examined
+        start = matches.last and matches.last + b"\0"
+    assert found == [(key, b"v" + key) for key in keys[6:18] if key[8:] not in (b"a", b"b")]
+    assert examined == 12

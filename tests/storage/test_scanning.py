@@ -82,6 +82,11 @@ def wrong_scans(store, model):
             wanted = [(key, model[key]) for key in sorted(inside, reverse=reverse)[:limit]]
             if store.scan(Family.OBJECTS, start, end, limit=limit, reverse=reverse) != wanted:
                 wrong.append((start, end, reverse))
+        if end is not None:
+            found = store.scan_matching(start, end, (b"",), limit=limit)
+            examined = inside if found.last is None else inside[: found.examined]
+            if found.entries != [(key, model[key]) for key in examined]:
+                wrong.append((start, end))
     return wrong
 
 
@@ -179,3 +184,14 @@ def test_the_store_pauses_ranges_on_its_own_clock(tmp_path):
     store._scanner.waits.note(time.monotonic_ns() + 60_000 * MS, MS, 5, is_range=True)
     assert (store.ranges_paused, store.ranges_resume_soon) == (True, False)
     store.close()
+
+
+def test_scan_matching_ends_early_among_large_values_that_do_not_match(tmp_path):
+    store = opened(tmp_path)
+    for number in range(50):
+        store.put(bytes([number]) * 8 + b"large", bytes(1_000_000))
+    store.flush_all()
+    matches = store.scan_matching(b"", b"\xff", (b"small",), limit=100)
+    store.close()
+    assert matches.entries == []
+    assert matches.last == bytes([matches.examined - 1]) * 8 + b"large"

@@ -7,6 +7,7 @@ from dynafast._ext.data.glob import Glob
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, syntax_error
 
 _CURSOR = re.compile(rb"[+-]?\d{1,20}|")
+_SPECIAL = re.compile(rb"[*?\[\\]")
 
 
 def glob(pattern: bytes) -> Glob:
@@ -17,10 +18,16 @@ def glob(pattern: bytes) -> Glob:
         raise UnsupportedError(str(error)) from None
 
 
+def literal_start(pattern: bytes) -> bytes:
+    """Return what precedes the first special byte of a pattern. Every name that matches begins with it."""
+    return _SPECIAL.split(pattern, maxsplit=1)[0]
+
+
 class Filter(NamedTuple):
-    """What a scan returns: names that match *pattern*, of keys of type *type_name*; None: any."""
+    """What a scan returns: names that match *pattern*, and so begin with *start*, of keys of *type_name*; None: any."""
 
     pattern: Glob
+    start: bytes
     type_name: str | None
 
 
@@ -43,7 +50,7 @@ def scan_filter(options: list[bytes], *, typed: bool = False) -> Filter:
             type_name = word.lower().decode(errors="replace")
         elif option != b"COUNT" or integer(word) < 1:
             raise syntax_error()
-    return Filter(glob(pattern), type_name)
+    return Filter(glob(pattern), literal_start(pattern), type_name)
 
 
 def scan_members(value: Value, members: dict[bytes, object], options: list[bytes]) -> list[bytes]:

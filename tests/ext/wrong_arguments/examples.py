@@ -31,7 +31,7 @@ def examples(address: str) -> dict[str, dict[str, Any]]:
         "arrange": {"first": b"\1\0\0\1", "chosen": b"\1" * 4, "hosts": [0, 1], "zones": [0, 1], **columns},
         "checked_json": {"stored": b'{"a":{"S":"b"}}'},
         "frame": {"item": [1, 1]},
-        "live_keys": {"page": [(bytes(8) + b"key", bytes(25) + RECORD.encode())], "prefix": b""},
+        "live_keys": {"entries": [(bytes(8) + b"key", bytes(25) + RECORD.encode())], "hidden": b"x"},
         "put_many": {"items": {"key": "value"}, "overwrite": True},
         "read_listed": {"rows": [[b"key", [list(VERSION)], None]], "kind": GetResult, "receipt": RECEIPT},
         "spread": {"demand": b"\1\1", "least": [1, 1], "most": [1, 1], **columns},
