@@ -12,6 +12,7 @@ import pytest
 
 from dynafast.access import NOBODY, Level
 from dynafast.core.redis.table import NO_AUTH, WRITE, Command, rows
+from dynafast.protocol import ATOMIC_PREFIX, database_prefix
 from tests.core.access import Issued, made
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
