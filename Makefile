@@ -150,6 +150,7 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) sustained $(call SIZED,--records 3000000 --seconds 90) --json $(RESULTS)/sustained.json
 	-$(BENCH) account $(QUICK) --json $(RESULTS)/account.json
 	-$(BENCH) floors $(QUICK) --json $(RESULTS)/floors.json
+	-$(BENCH) breadth $(QUICK) --json $(RESULTS)/breadth.json
 	-$(BENCH) shop $(QUICK) --json $(RESULTS)/shop.json
 	-$(BENCH) failover --jobs 3 --json $(RESULTS)/failover.json
 	-$(BENCH) maintenance $(call SIZED,--records 1000000) $(addprefix --only ,count expire crash replace large) --json $(RESULTS)/maintenance.json

@@ -22,6 +22,7 @@ SUBJECTS = {
     },
     "Cost": {
         "account": ("bench.cost.account", "system calls, bytes and CPU time of one request"),
+        "breadth": ("bench.breadth.command", "CPU time of each operation through each interface, beside a peer"),
         "floors": ("bench.floors.command", "fsyncs, packets and CPU time of each request, beside the least possible"),
         "instructions": ("bench.cost.instructions", "instructions of one put and one get"),
         "items": ("bench.cost.items", "CPU time of items and ranges"),

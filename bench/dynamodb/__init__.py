@@ -41,6 +41,7 @@ from bench.peers.servers import Processes, free_ports
 from dynafast.errors import DynafastError
 
 DYNALITE = Path(sys.prefix) / "dynalite/node_modules/dynalite"
+DYNALITE_COMMAND = ("node", DYNALITE / "cli.js", "--createTableMs", 0)
 OURS = "dynafast"
 GATEWAY_MB_MAX = 150
 # Operation -> system -> the least ratio of our rate to its rate.
@@ -70,7 +71,8 @@ def _loads() -> dict[str, list[Request]]:
 
 
 @contextmanager
-def _other(*command: object) -> Iterator[Server]:
+def other(*command: object) -> Iterator[Server]:
+    """Run an emulator of DynamoDB on a free port."""
     with ExitStack() as stack:
         processes, [port] = Processes(stack), free_ports(1)
         processes.start(*command, "--host", "127.0.0.1", "--port", port)
@@ -83,7 +85,7 @@ def _start(stack: ExitStack, names: Sequence[str]) -> tuple[dict[str, Server], l
     servers, versions = {OURS: stack.enter_context(ours())}, []
     for name in names:
         if name == "dynalite" and DYNALITE.exists():
-            command: list[object] = ["node", DYNALITE / "cli.js", "--createTableMs", 0]
+            command: list[object] = list(DYNALITE_COMMAND)
             versions.append(f"dynalite {json.loads((DYNALITE / 'package.json').read_text())['version']}")
         elif name == "moto" and find_spec("moto"):
             command = ["env", "AWS_EC2_METADATA_DISABLED=true", sys.executable, "-m", "moto.server"]
@@ -91,7 +93,7 @@ def _start(stack: ExitStack, names: Sequence[str]) -> tuple[dict[str, Server], l
         else:
             print(f"{name} is not installed, and is left out: make test-slow installs it", file=sys.stderr)
             continue
-        servers[name] = stack.enter_context(_other(*command))
+        servers[name] = stack.enter_context(other(*command))
     return servers, versions
 
 

@@ -53,7 +53,11 @@ def request(operation: str, body: object, expected: str, times: int = 1) -> Requ
 
 
 class Connection:
-    """Has one request in flight, and reconnects if the server does not keep connections alive."""
+    """Has one request in flight, and reconnects if the server does not keep connections alive.
+
+    Attributes:
+        body: that of the last response.
+    """
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -64,7 +68,7 @@ class Connection:
         if self.socket is None:
             self.socket = socket.create_connection(("127.0.0.1", self._port))
             self._parser = httptools.HttpResponseParser(self)
-        self._request, self._body, self._complete = request, b"", False
+        self._request, self.body, self._complete = request, b"", False
         self.socket.sendall(request.data.replace(b"#" * 36, b"%036x" % random.getrandbits(128), 1))
         return self.socket.fileno()
 
@@ -75,8 +79,9 @@ class Connection:
             raise LoadError("the server closed the connection before it responded")
         self._parser.feed_data(data)
         if self._complete:
-            if self._parser.get_status_code() != 200 or self._body.count(self._request.expected) < self._request.times:
-                raise LoadError(f"wrong response: {self._body[:300]!r}")
+            is_ok = 200 <= self._parser.get_status_code() < 300
+            if not is_ok or self.body.count(self._request.expected) < self._request.times:
+                raise LoadError(f"wrong response: {self.body[:300]!r}")
             if not self._keep_alive:
                 self.close()
         return self._complete
@@ -89,7 +94,7 @@ class Connection:
 
     def on_body(self, body: bytes) -> None:
         """The parser calls this."""
-        self._body += body
+        self.body += body
 
     def on_message_complete(self) -> None:
         """The parser calls this."""

@@ -34,12 +34,14 @@ class Running:
         target: returns the store as the target of the load generator, for a workload.
         resp: HOST:PORT for redis-benchmark; None: the store cannot be measured with that.
         mset: whether it takes an MSET of many keys, which fills it with fewer syncs.
+        http: HOST:PORT of its HTTP API, if it has one.
     """
 
     pids: tuple[int, ...]
     target: Callable[[Workload], Target]
     resp: str | None = None
     mset: bool = False
+    http: str | None = None
 
 
 class Processes:
@@ -201,7 +203,8 @@ def etcd_nodes(count: int) -> Iterator[Running]:
             # A leader that stops last would try for seconds to hand its role over.
             processes.start("etcd", *where, *QUIET_ETCD, stop_s=0)
         leader = processes.wait(lambda: _etcd_leader(clients), "etcd")
-        yield Running(pids=tuple(processes.pids), target=lambda _: etcd([f"127.0.0.1:{leader}"]))
+        address = f"127.0.0.1:{leader}"
+        yield Running(pids=tuple(processes.pids), target=lambda _: etcd([address]), http=address)
 
 
 def _etcd_leader(ports: Sequence[int]) -> int | None:

@@ -15,6 +15,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
+from bench.breadth import results as breadth
 from bench.failover import command as failover
 from bench.machine import sentence
 from bench.output import table
@@ -74,6 +75,7 @@ def _paper(found: Found) -> str:
 RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "peers": lambda found: peers.tables(found, targets=False),
     "sustained": _sustained,
+    "breadth": lambda found: breadth.summary(found["rows"]),
     "shop": lambda found: shop.details(found["rows"]),
     "failover": lambda found: failover.tables(found["rows"]),
     "sla": sla.tables,
