@@ -3,8 +3,9 @@ from typing import final
 from dynafast._ext.data.record import Record
 from dynafast.errors import CorruptRecordError
 
-__all__ = ["Listing", "StatePacker", "compare_rows", "live_keys", "read_rows"]
+__all__ = ["Listing", "StatePacker", "compare_rows", "decoded", "live_keys", "read_rows"]
 
+def decoded(entries: list[tuple[bytes, bytes | CorruptRecordError]]) -> list[tuple[bytes, Record]]: ...
 def read_rows(
     page: list[tuple[bytes, Record | CorruptRecordError]], prefixes: tuple[bytes, ...], now: int
 ) -> tuple[dict[bytes, tuple[int, bool]], int, int]: ...

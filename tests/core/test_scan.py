@@ -156,12 +156,11 @@ def test_a_verdict_is_void_once_the_seats_of_this_node_have_changed(*, has_chang
     assert isinstance(next(comparison.seats_if_same(peer, 1), None), Ask) == has_changed
 
 
-@pytest.mark.parametrize(("partitions", "values"), [(64, True), (1024, False)])
-def test_empty_partitions_are_read_in_steps_too(partitions: int, *, values: bool) -> None:
-    cluster = Cluster(3 if values else 1, partitions=partitions)
+def test_empty_partitions_are_read_in_steps_too() -> None:
+    cluster = Cluster(1, partitions=1024)
     admission = cluster.members[0].node.runner.admission
     with patch.object(admission, "later", wraps=admission.later) as later:
-        assert cluster.client(0).ask(Op.SCAN, {"values": values})[2][CURSOR] is None
+        assert cluster.client(0).ask(Op.SCAN, None)[2][CURSOR] is None
     assert sum(bool(call.kwargs.get("awaited")) for call in later.call_args_list) >= 3
 
 
@@ -194,7 +193,8 @@ def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeyp
         monkeypatch.setattr(node.runner.admission, name, partial(hold_back, getattr(node.runner.admission, name)))
     node.runner._ticks[tick] = tick
     begun = cluster.now_ns
-    first = cluster.client(0).ask(Op.SCAN, {"values": True})
+    cluster.members[0].store.scan_limit = 16
+    first = cluster.client(0).ask(Op.SCAN, None)
     assert first[0] == Op.OK, first
     assert first[2][CURSOR] is not None
     assert cluster.now_ns - begun < 1_000_000_000
@@ -295,12 +295,12 @@ def test_a_cursor_of_another_cluster_is_refused() -> None:
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
-@pytest.mark.parametrize("prefix", [b"", ATOMIC_PREFIX])
-def test_few_keys_take_one_page_and_few_reads_of_the_store(nodes, prefix):
+@pytest.mark.parametrize("options", [{}, {"prefix": ATOMIC_PREFIX}, {"values": True, "items": True}])
+def test_few_keys_take_one_page_and_few_reads_of_the_store(nodes, options):
     cluster = Cluster(nodes, partitions=256)
     member = cluster.members[0]
     with patch.object(member.store, "scan_matching", wraps=member.store.scan_matching) as reads:
-        assert cluster.client(0).ask(Op.SCAN, {"prefix": prefix})[2][CURSOR] is None
+        assert cluster.client(0).ask(Op.SCAN, options)[2][CURSOR] is None
     assert 4 <= reads.call_count <= 16
 
 

@@ -30,6 +30,7 @@ def examples(address: str) -> dict[str, dict[str, Any]]:
         "Record": {"context": [(1, 1, 1)], "versions": [(*VERSION, (2,), 0, (0, 0, 0))]},
         "arrange": {"first": b"\1\0\0\1", "chosen": b"\1" * 4, "hosts": [0, 1], "zones": [0, 1], **columns},
         "checked_json": {"stored": b'{"a":{"S":"b"}}'},
+        "decoded": {"entries": [(bytes(8) + b"key", bytes(25) + RECORD.encode())]},
         "frame": {"item": [1, 1]},
         "live_keys": {"entries": [(bytes(8) + b"key", bytes(25) + RECORD.encode())], "hidden": b"x"},
         "put_many": {"items": {"key": "value"}, "overwrite": True},
