@@ -40,6 +40,7 @@ cdef enum:
     SPANS = 8                       # an item's page spans at most this fraction of the time until it is due
     GATHER_MS = 200                 # how long items that are due at once are gathered
     COUNTED_PAGES = 256             # in one step of `count`
+    LABEL_MS = 1024                 # the precision of a candidate's age; a power of two
 
 cdef enum:                          # the kinds of candidates
     TOMBSTONE = 0
@@ -213,13 +214,14 @@ cdef class ExpiryIndex:
     def label(self, bytes object_key not None, Record record not None, uint64_t now):
         """Return the timestamp since which a candidate is garbage, with its kind in the lowest bits.
 
+        It is rounded down to about a second, so the labels of a page repeat and take next to no space on the disk.
         Stored pages of earlier releases have 0, which stands for a tombstone of unknown age.
         """
         cdef uint64_t expiry = record.expiry(), since = expiry or max(min(expired_at(record), now), newest_time(record))
         cdef bint has_value = has_atomic_value(object_key, record) if is_atomic(object_key) else expiry > 0
         if expiry > now:
             return LONG_CONTEXT
-        return since - since % KINDS + (EXPIRED if has_value else TOMBSTONE)
+        return since - since % ms_to_time(LABEL_MS) + (EXPIRED if has_value else TOMBSTONE)
 
     def count_candidates(self, list object_keys not None):
         """Return how many of some keys have the pointer of a candidate."""

@@ -16,6 +16,7 @@ COMPACTIONS_MAX = 3  # that RocksDB runs at the same time
 _BASE_OPTIONS = Path(__file__).with_name("base_options")
 _MIB = 1024 * 1024
 _BLOCK_SIZE = 4096  # RocksDB's default
+_WINDOW_BITS = -14  # the same
 
 _BLOB_SIZE_MIN = 4096  # smaller values stay in the tables: docs/internals/rocksdb.md says why
 
@@ -86,6 +87,11 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     options.set_hard_pending_compaction_bytes_limit(0)
     options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))
     options.set_max_compaction_bytes(budget.compaction)
+    if family in (Family.HINTS, Family.META):
+        # Hints and the expiry index are mostly keys, and requests seldom read them. LZ4 only finds repeats, of which
+        # random keys have none. Zstandard also halves their hexadecimal digits, and does that best at its level 1.
+        options.set_bottommost_compression_type(DBCompressionType.zstd())
+        options.set_bottommost_compression_options(_WINDOW_BITS, 1, 0, 0, True)
     if family is not Family.OBJECTS:
         options.set_write_buffer_size(budget.small_memtable)
         options.set_max_bytes_for_level_base(

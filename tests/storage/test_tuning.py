@@ -148,6 +148,15 @@ def test_only_the_last_level_and_blobs_are_compressed(store, tmp_path):
     assert 0 < sum(sizes(tmp_path, "*.blob")) < 41_000
 
 
+@pytest.mark.parametrize("family", [Family.HINTS, Family.META])
+def test_the_random_keys_of_hints_and_the_index_are_compressed(store, family):
+    for _ in range(2):
+        store.write(Batch([(family, os.urandom(100).hex().encode(), b"") for _ in range(500)]))
+        store.family(family).flush()
+    store.family(family).compact_range(None, None)
+    assert store.number("live-sst-files-size", family) < 1000 * 150
+
+
 def test_tables_and_blob_files_are_cut_at_their_sizes(store, tmp_path):
     for _ in range(2):
         flush(store, 800, 4000)
