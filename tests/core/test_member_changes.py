@@ -10,10 +10,11 @@ import pytest
 from dynafast.core.cluster import state
 from dynafast.core.cluster.entries import started_again
 from dynafast.core.cluster.identity import load_entries
-from dynafast.core.cluster.seats import Seat
+from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.join import inherit
 from dynafast.core.membership.member_changes import MemberChanges
+from dynafast.core.transfer.claim import consenters
 from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.core.transfer.seating import Seating
 from dynafast.protocol import Op, Status
@@ -481,6 +482,23 @@ def test_a_seat_given_to_a_node_that_is_replaced_before_it_takes_it_comes_back()
     load.run(lambda: at_rest(cluster), members=[first, second, heir])
     check_one_owner(cluster)
     check_nothing_lost(cluster, load, copies=2)
+
+
+def test_the_gift_of_a_removed_node_needs_the_consent_of_every_member() -> None:
+    """Its receiver may have taken it unnoticed, and may have ceased to be a target since."""
+    cluster = Cluster(5)
+    view = cluster.members[0].node.cluster
+    partition = next(p for p in range(view.facts.partitions) if not view.view.own[p])
+    owner = view.seats.owners[partition][0]
+    seat = Seat(partition, 0, owner.k)
+
+    def asked_after_removal(seats: bytes) -> int:
+        view.seats.update([replace(view.membership.entries[owner.node], status=Status.REMOVED, seats=seats)])
+        view.seats.settle(partition)
+        return len(consenters(view, seat))
+
+    assert asked_after_removal(pack([seat])) == 3
+    assert asked_after_removal(pack([], given=[seat])) == 4
 
 
 def test_a_node_that_dies_soon_after_its_join_can_be_replaced_at_once() -> None:

@@ -247,6 +247,13 @@ class SeatMap:
         """Return the removed node that had a seat which is `lost`."""
         return self._last_owners[partition, seat]
 
+    def may_have_unknown_owner(self, partition: int, seat: int) -> bool:
+        """Whether any member may have taken a seat unnoticed: it is `vacant`, or a removed node had given it away."""
+        if seat not in self.lost.get(partition, {}):
+            return seat in self.vacant(partition)
+        gifts = self.listed(self.last_owner(partition, seat), partition, given=True)
+        return any(gift.seat == seat for gift in gifts)
+
     def holders(self, partition: int) -> list[bytes]:
         """Return the nodes that serve a seat of *partition*, sorted by the lowest number among their seats."""
         return list(dict.fromkeys(owner.node for _, owner in sorted(self.owners[partition].items())))

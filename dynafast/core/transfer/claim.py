@@ -10,6 +10,7 @@ With a primary region, the seats of the same region are usually enough (`seats_t
 
 Two other seats are claimed in the same way. If a node is removed before it takes a seat that it was given, the giver
 claims that seat back. And a target claims a seat that no member entry has named for a while: all members must consent.
+They must also if the removed node had given the seat away, since its receiver may have taken it and then gone down.
 """
 
 from collections.abc import Collection, Generator
@@ -142,7 +143,7 @@ class Claim(BackgroundTask):
 
 def consenters(cluster: ClusterState, seat: Seat) -> list[bytes]:
     """Return the other nodes that must consent to the claim of *seat*."""
-    if seat.seat in cluster.seats.vacant(seat.partition):
+    if cluster.seats.may_have_unknown_owner(seat.partition, seat.seat):
         # Nobody knows who took it last, so every member must confirm that it knows of no owner.
         concerned = {entry.id for entry in cluster.membership.members()}
     else:
