@@ -167,6 +167,10 @@ class ClockWatch:
         self.refresh()
         return from_ms(EPOCH_MS + (self.world.now + self.highest()) // MS)
 
+    def allowed_time_ms(self) -> int:
+        """Return the latest time that the cluster may rightly have: the true one, unless most clocks were ahead."""
+        return EPOCH_MS + (self.world.now + self._allowed_ns) // MS
+
     def fastest_system_time(self) -> int:
         """Return the latest timestamp that any system clock can have shown."""
         return from_ms(EPOCH_MS + (self.world.now + max([0, *self._fastest.values()])) // MS + 1)
