@@ -232,6 +232,9 @@ def misdate_region(sim: SimulatedCluster, rng: Random) -> str:
     assume(not sim.changing and all(host.awake for host in inside))
     restarted = _restart(sim, rng, inside, outside, rng.randrange(SECOND))
     wrong, by_ms = rng.sample(inside, rng.randint(1, len(inside))), rng.choice(STEPS_MS)
+    if "dynamodb" in sim.options.workloads:
+        # Most clocks of the cluster would rightly expire items, which the gateway's checks expect to outlast the run.
+        del wrong[len(sim.hosts) // 2 :]
     for host in wrong:
         host.set_clock(by_ms)
         sim.heal_later(APART_NS, partial(host.set_clock, 0))
