@@ -5,8 +5,10 @@ from collections import Counter
 import pytest
 
 from dynafast._ext.keys import item_key
+from dynafast.copies import sources
 from dynafast.copies.sources import RowSource
 from dynafast.core.requests import scan
+from dynafast.errors import UnavailableError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.sim.workloads.programs import JobProcess, Program
@@ -78,6 +80,16 @@ def test_an_export_needs_only_a_majority_but_is_incomplete_if_that_may_miss_a_wr
     rows, ops = read(cluster, monkeypatch, lacks=gaps.append)
     assert [row.key for row in rows] == sorted(KEYS)
     assert bool(ops[Op.SCAN]) is bool(gaps) is scans
+
+
+def test_an_export_does_not_continue_without_the_fences_when_a_majority_is_back(monkeypatch):
+    def unavailable(*_arguments, **_options):
+        raise UnavailableError("two nodes are restarting")
+
+    monkeypatch.setattr(sources, "_rows_of_page", unavailable)
+    cluster = filled()
+    source = RowSource(cluster.ok(cluster.hosts[0], Op.STATUS, None)["cluster"], b"", pytest.fail)
+    assert isinstance(JobProcess(source.read(), cluster.sim, cluster.sim).wait("test").error, UnavailableError)
 
 
 def test_one_of_two_replicas_proves_that_there_is_no_atomic_key(monkeypatch):
