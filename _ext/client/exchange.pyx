@@ -60,7 +60,7 @@ cdef double LATE_S = 0.1  # a response that takes longer may come from a sick no
 cdef int _RANGE = Op.RANGE
 cdef double _FOREVER = float("inf")
 
-__all__ = ["Batch", "Exchange", "Steps", "Wait", "advance"]
+__all__ = ["Batch", "Exchange", "Steps", "Wait", "advance", "has_silent_home"]
 
 include "exchange_choice.pxi"
 include "exchange_race.pxi"
@@ -137,7 +137,7 @@ cdef class Exchange(Steps):
 
     Attributes:
         has_second_try: if the outcome stays unknown, the caller sends a new write, which needs fewer replicas than a
-            retry. So this one waits for its quorum only for `QUORUM_WAIT_S`.
+            retry. So this one waits for its quorum only for `QUORUM_WAIT_S`, and as an update not for a silent home.
         is_second_try: this is such a new write. It waits as a retry does, but in a split only for half of that time.
 
     Raises:
@@ -342,6 +342,9 @@ cdef class Exchange(Steps):
         cdef Ticket last = self.ticket
         if self.race is None and _may_hedge(self):
             self.hedge_silent()
+        if self.race is None and self.has_second_try and self.choice.is_update():
+            if not self.core.is_deserted(self.address):
+                raise WriteUncertainError(f"outcome unknown: {self.address} does not respond")
         if self.race is not None:
             self.race.for_silence = True
             last = self.race.hedge
@@ -596,6 +599,12 @@ cdef class Batch(Steps):
         self.exchanges[i] = None
         self.left -= 1
         return 0
+
+
+def has_silent_home(Core core not None, bytes key not None):
+    """Whether an update of *key* would have to wait: its home is silent, but no other node has taken over yet."""
+    cdef str home = core.first(key)
+    return home is not None and core.is_silent(home) and not core.is_deserted(home)
 
 
 def advance(steps):

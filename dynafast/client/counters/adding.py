@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import NamedTuple
 
-from dynafast._ext.client.exchange import Wait
+from dynafast._ext.client.exchange import Wait, has_silent_home
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
 from dynafast.client.counters.layout import CounterWindow, Lane, encode
@@ -22,7 +22,7 @@ from dynafast.errors import (
 )
 
 UNCONFIRMED = "outcome unknown: the increment counts at most once, so adding it again may count it twice"
-IDLE_READ_S = 0.25  # the longest wait for the read of an idle lane, after which the client opens a new one
+LANE_READ_S = 0.25  # the longest wait for the read of a lane, after which the client opens a new one
 
 
 @dataclass(slots=True)
@@ -111,16 +111,22 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
     """Put the lane of a batch. If the caller is cancelled or runs out of time, the next one in the batch continues.
 
     The lane is out of the memory meanwhile. It returns only with a known outcome, so it never has two writers.
+
+    The key's home checks rule 13. While that is silent, the client checks it *by a read* of the other replicas.
     """
     memory, before = memory_of(call._core), None
     batch.is_open = False
+    by_read = has_silent_home(call._core, window.series.items.head)
     if batch.lane is None:
-        before = yield from _take_lane(call, memory, window, key)
+        before = yield from _take_lane(call, memory, window, key, by_read=by_read)
         batch.totals = list(accumulate(batch.amounts, initial=before.total))
         batch.lane = before._replace(number=before.number + 1, total=batch.totals[-1], used_at=call.after(0))
     lane = batch.lane
     try:
-        written = yield from (_put_again if before is None else _put_first)(call, window, lane, options)
+        if before is None:
+            written = yield from _put_again(call, window, lane, options, by_read=by_read)
+        else:
+            written = yield from _put_first(call, window, lane, options if by_read else continuing(lane, options))
     except (WriteUncertainError, PeerProtocolError):
         raise
     except DynafastError as error:
@@ -153,12 +159,16 @@ def _refuse_waiting(memory: Memory, key: bytes, error: UnavailableError) -> None
 
 
 def _put_first(call: Call, window: CounterWindow, lane: Lane, options: Options) -> CounterSteps[PutResult]:
-    return put(call, window, lane.name, _value_of(lane), lane.context, continuing(lane, options), has_second_try=True)
+    return put(call, window, lane.name, _value_of(lane), lane.context, options, has_second_try=True)
 
 
-def _put_again(call: Call, window: CounterWindow, lane: Lane, options: Options) -> CounterSteps[PutResult]:
+def _put_again(
+    call: Call, window: CounterWindow, lane: Lane, options: Options, *, by_read: bool
+) -> CounterSteps[PutResult]:
     """Send a total once more. If it conflicts with its own first put, it replaces that."""
     value = _value_of(lane)
+    if by_read and lane.context is not None and (yield from is_current(call, window, lane, lane.number - 1)):
+        return (yield from put(call, window, lane.name, value, lane.context, options, is_second_try=True))
     options = continuing(lane, options)
     try:
         return (yield from put(call, window, lane.name, value, lane.context, options, is_second_try=True))
@@ -185,6 +195,19 @@ def stored_context(call: Call, window: CounterWindow, lane: Lane, timeout_s: flo
     return found.context if any(version.value == _value_of(lane) for version in found.versions) else None
 
 
+def is_current(call: Call, window: CounterWindow, lane: Lane, number: int) -> CounterSteps[bool]:
+    """Rule 13: whether a read quorum has the lane's put with this *number*, or a later one. False after an error."""
+    try:
+        found = yield from subcall(call, _read_s(call)).get(window.series.items.head + lane.name)
+        return bool(found) and window.read_lane(lane.name, found.values, None).number >= number
+    except (DynafastError, TypeError, ValueError):
+        return False
+
+
+def _read_s(call: Call) -> float:
+    return min(LANE_READ_S, left_s(call) / 4)
+
+
 def _value_of(lane: Lane) -> bytes:
     return encode((lane.number, lane.total))
 
@@ -193,12 +216,14 @@ def _is_conflict(error: DynafastError) -> bool:
     return isinstance(error, RefusedError) and error.code == "conflict"
 
 
-def _take_lane(call: Call, memory: Memory, window: CounterWindow, key: bytes) -> CounterSteps[Lane]:
+def _take_lane(call: Call, memory: Memory, window: CounterWindow, key: bytes, *, by_read: bool) -> CounterSteps[Lane]:
     """Rules 1 and 13: return the client's lane, or a new one if that could end before the call does or is gone."""
     tuning, lane = window.series.tuning, memory.lanes.pop(key, None)
     done_by = memory.time() + int(1000 * left_s(call)) + tuning.lease_min_ms // 5
-    if lane is not None and lane.end >= done_by and (yield from may_continue(call, window, lane)):
-        return lane
+    if lane is not None and lane.end >= done_by:
+        check = is_current(call, window, lane, lane.number) if by_read else may_continue(call, window, lane)
+        if (yield from check):
+            return lane
     lease_ms = min(max(int(1000 * (call.after(0) - memory.born)), tuning.lease_min_ms), tuning.lease_max_ms)
     return new_lane(call, window, done_by + lease_ms if window.series.folds else window.expiry, memory.era)
 
@@ -207,7 +232,7 @@ def may_continue(call: Call, window: CounterWindow, lane: Lane) -> CounterSteps[
     """Rule 13: whether the next put would notice a delete of the lane. It would not once GC has taken the tombstone."""
     if lane.context is None or call.after(0) < lane.used_at + window.series.tuning.idle_s:
         return True
-    return (yield from stored_context(call, window, lane, min(IDLE_READ_S, left_s(call) / 4))) is not None
+    return (yield from stored_context(call, window, lane, _read_s(call))) is not None
 
 
 def new_lane(call: Call, window: CounterWindow, end: int, era: str) -> Lane:

@@ -152,6 +152,14 @@ BUGS = {
     "deleted-lane-continues": miscounts(
         "increment-after-a-delete", instead(adding, "continuing", lambda _lane, options: options)
     ),
+    "unread-lane-continues": miscounts(
+        "increment-after-a-delete-beside-a-frozen-home", instead(adding, "is_current", skipped(True))
+    ),
+    "increment-awaits-frozen-home": Bug(
+        "increments-beside-a-frozen-home",
+        expecting("no increment waits"),
+        instead(adding, "has_silent_home", lambda _core, _key: False),
+    ),
     "collected-lane-continues": miscounts(
         "increment-after-a-collected-delete", instead(adding, "may_continue", skipped(True))
     ),

@@ -19,6 +19,7 @@ from dynafast.client.calls import Call, CallSteps
 from dynafast.client.calls.items import Items
 from dynafast.client.counters import calls
 from dynafast.client.counters.layout import Series
+from dynafast.client.counters.memory import memory_of
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
@@ -88,6 +89,8 @@ class _LastingSplit:
         sim.wait(self._open_call, invariant=INVARIANT)
         self._calls.clear()
         idle.writes.clear()
+        # The first put of a counter's lane is retried as any put is, and later ones are not. So both must meet a split.
+        memory_of(idle.core).lanes.clear()
 
         # Some of these calls are in flight when the split begins, and the others begin before it is noticed.
         self._call_each(busy, spread_ns=4 * self._trip_ns)
@@ -102,7 +105,8 @@ class _LastingSplit:
         self._call_each(everywhere, spread_ns=500 * MS)
         sim.wait(self._unnoticed, invariant=INVARIANT, every_ns=20 * MS)
 
-        sim.world.run(sim.world.now + 2 * self._trip_ns + 5 * MS)
+        # A refusal says how long ago the node noticed. Its client cannot tell how long that refusal was on its way.
+        sim.world.run(sim.world.now + 2 * self._trip_ns + max(5 * MS, 3 * sim.options.jitter_us * US))
         self._call_each(idle, spread_ns=0)
         self._send_unstamped()
         sim.world.run(sim.world.now + LIMIT_NS + TRIPS * self._trip_ns)

@@ -142,6 +142,33 @@ def increment_after_a_collected_delete(cluster: CounterCluster) -> None:
     program.finish(program.check_delete(cluster.program(), 30 * SECOND))
 
 
+def increments_beside_a_frozen_home(cluster: CounterCluster) -> None:
+    """The home freezes under an open lane. No increment waits until it is suspected, and a lane is continued again."""
+    cluster.use(MANUAL._replace(lease_min_ms=60_000, lease_max_ms=60_000))
+    program = cluster.program()
+    cluster.add(program)
+    cluster.replicas[0].running.pause()
+    began_ns = cluster.world.now
+    for _ in range(6):
+        cluster.expect(program.finish(program.add(cluster.counted, timeout_s=2)) == "acknowledged", "it is counted")
+    cluster.expect(cluster.world.now - began_ns < 300 * MS, "no increment waits for the home")
+    cluster.replicas[0].running.resume()
+    cluster.wait(2)
+    cluster.expect(len(cluster.read().lanes) == 2, "the freeze costs one lane")
+
+
+def increment_after_a_delete_beside_a_frozen_home(cluster: CounterCluster) -> None:
+    """The client must notice the delete by itself, since the key's home cannot."""
+    program = cluster.program()
+    cluster.add(program)
+    home = cluster.holders(Series("deleted").items.head)[0].running
+    other = cluster.program()
+    cluster.add(other)
+    home.pause()
+    program.finish(program.check_delete(other, MS))
+    home.resume()
+
+
 def counter_on_both_sides(cluster: CounterCluster) -> None:
     """Both sides of a partition add to a window, and each reads its own increments. Afterwards all of them count."""
     cluster.use(MANUAL._replace(delay_ms=HOUR_MS), HOUR_MS)
