@@ -108,6 +108,7 @@ _TASKS = {
         "leave": _Entry("members", "Decommission node or host NAME, which hands over its data."),
         "remove": _Entry("members", "Remove the dead node or host NAME permanently."),
         "weight": _Entry("members", "Change the share of the data of node or host NAME."),
+        "regions": _Entry("regions", "Give a running cluster another region."),
     },
     "Back up and copy": {
         "backup": _Entry("dynafast.cli.backups.commands", "Add a full or incremental backup to DIR."),

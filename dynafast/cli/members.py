@@ -17,18 +17,16 @@ from dynafast import Client, DynafastError, RefusedError
 from dynafast.cli.addresses import first_response
 from dynafast.cli.main import CommandGroup, Exit
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import cell, print_json, print_table, print_text, some_of, warn
+from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
+from dynafast.cli.waiting import CHANGE_S, PAUSE_S, TELL_S, poll
 from dynafast.client.calls import CHECK_S
-from dynafast.errors import NotReachedError, RequestError, WriteUncertainError
+from dynafast.errors import WriteUncertainError
 from dynafast.limits import WEIGHT_MAX
-from dynafast.protocol import GONE, Next, Status, all_nodes, meaning
+from dynafast.protocol import GONE, Status, all_nodes
 from dynafast.wording import size_text, streaming_text
 
 NOT_CLEAN = 1  # the exit status of `check` if all nodes answer but something is amiss
-CHANGE_S = 30.0  # the permit of an abandoned change blocks others for 10 s, and one attempt can take 5 s
 RETRY_PAUSES_S = (0.5, 1.0)
-PAUSE_S = 0.2
-TELL_S = 10.0
 SPREAD_S = 5.0  # by then all nodes have usually heard of a change
 NEW_NODE = "(new)"
 SHORT_ID_MIN = 4  # hex digits
@@ -238,27 +236,10 @@ def _request(change: Callable[[str], dict[str, Any]], client: Client, name: str,
         time.sleep(pauses.pop(0))
 
 
-def _poll(is_done: Callable[[], bool], timeout: float) -> bool:
-    """Call *is_done*. If nodes are slow or restarting, keep trying for *timeout* seconds after the first failure."""
-    deadline = None
-    while True:
-        try:
-            return is_done()
-        except (NotReachedError, RequestError) as error:
-            if isinstance(error, RequestError) and meaning(error.code).then is Next.GIVE_UP:
-                raise
-            if deadline is None:
-                deadline = time.monotonic() + timeout
-                warn(f"the change was accepted, but its progress is unknown: {error}")
-            elif time.monotonic() >= deadline:
-                raise
-        time.sleep(PAUSE_S)
-
-
 def _await(is_done: Callable[[], bool], client: Client, at: tuple[str, ...], timeout: float) -> None:
     """Wait for a change. Say from time to time what it waits for: a node that is down may need somebody's help."""
     tell_s = time.monotonic() + TELL_S
-    while not _poll(is_done, timeout):
+    while not poll(is_done, timeout):
         if time.monotonic() >= tell_s:
             tell_s = time.monotonic() + TELL_S
             for sentence in _streams(client):

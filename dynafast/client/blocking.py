@@ -695,6 +695,20 @@ class Client(Lifecycle):
         """Set the weight of the member *name*, 1 to 10000: its share of the data, relative to the other members."""
         return self._run(lambda call: call.weight(name, weight))
 
+    def add_region(self, name: str, *, first: str | None = None, dry_run: bool = False) -> dict[str, Any]:
+        """Give the cluster the region *name*, while it serves. This cannot be undone.
+
+        It returns when the cluster has accepted the change, and may be repeated. Nodes of the region may join once the
+        result has 0 under "vacant", usually after 20 seconds. That needs all members, and "down" lists those that are
+        missing. The result also has "regions", "primary", and whether the region is "new".
+
+        Args:
+            name: the zones of the new region's nodes begin with it.
+            first: if the cluster has no regions yet, the name for its present nodes, which become the primary region.
+            dry_run: only check that the region could be added, or report on one that was.
+        """
+        return self._run(lambda call: call.add_region(name, first=first, dry_run=dry_run))
+
     def plan(
         self,
         change: str,

@@ -36,7 +36,7 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
         if all(node["status"] == Status.JOINING for node in dead):
             warning += f" at {dead[0]['address']}, and is still joining. If it runs, check its --listen and --advertise"
         if all(node["replaceable"] for node in dead):
-            yield f"{warning}. If it is lost: {_replacement(options, seed, access)}"
+            yield f"{warning}. If it is lost: {_serving(options, seed, access)}"
         else:
             yield (
                 f"{warning}. It may have the only copy of some writes, so start it if you can. If it is lost, remove "
@@ -44,7 +44,12 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
             )
 
 
-def _replacement(options: list[object], seed: str, access: Collection[str]) -> str:
+def join_command(options: list[object], members: Sequence[Member], access: Collection[str]) -> str:
+    """Return the command that starts a new node with *options*. *access* is that field of STATUS."""
+    return _serving(options, _seed(members, ""), access)
+
+
+def _serving(options: list[object], seed: str, access: Collection[str]) -> str:
     words = ["dynafast", "serve", *options, "--data", Blank("<DIR>"), "--listen", Blank("<HOST:PORT>"), "--join", seed]
     if "certs" in access:
         words += ["--certs", Blank("<CERTS>")]

@@ -20,7 +20,7 @@ _Change = Generator[Step, Any, dict[str, Any]]
 
 
 class MemberCalls(ScanCalls):
-    """Departures, removals and weights."""
+    """Departures, removals, weights and regions."""
 
     __slots__ = ()
 
@@ -34,13 +34,25 @@ class MemberCalls(ScanCalls):
 
     def remove(self, name: str, *, accept_loss: bool = False) -> _Change:
         """Remove a dead node or host from the cluster permanently."""
-        if not isinstance(accept_loss, bool):
-            raise TypeError(f"accept_loss must be a boolean, not {type(accept_loss).__name__}")
+        _check_flag("accept_loss", accept_loss)
         return (yield from self._change_named(Op.REMOVE, check_name(name), accept_loss))
 
     def weight(self, name: str, weight: int) -> _Change:
         """Change the weight of a node, or of each node of a host."""
         return (yield from self._change_named(Op.WEIGHT, check_name(name), check_weight(weight)))
+
+    def add_region(self, name: str, *, first: str | None, dry_run: bool) -> _Change:
+        """Give the cluster another region. The nodes check the names."""
+        _check_flag("dry_run", dry_run)
+        if not isinstance(name, str) or not isinstance(first, str | None):
+            raise TypeError("the name of a region must be a string")
+        try:
+            return (yield from self._done(None, Request(Op.ADD_REGION, (name, first, dry_run)), effect=not dry_run))
+        except RefusedError as error:
+            if error.code != "unknown-op":
+                raise
+            message = "the nodes run release 0.5.0, which cannot add a region: upgrade all of them first"
+            raise RefusedError(message, code="version-mismatch") from None
 
     def _change_named(self, op: Op, name: str, *fields: object) -> _Change:
         """Change the node *name*. If the name means no node, not even a former one, change the host of that name."""
@@ -88,6 +100,11 @@ class MemberCalls(ScanCalls):
         """
         self._core.spare(name)
         return (yield from self._done(None, request, effect=True))
+
+
+def _check_flag(name: str, value: object) -> None:
+    if not isinstance(value, bool):
+        raise TypeError(f"{name} must be a boolean, not {type(value).__name__}")
 
 
 def _check_states(op: Op, host: str, nodes: Sequence[Member]) -> None:
