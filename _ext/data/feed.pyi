@@ -1,4 +1,4 @@
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, final
 
 from typing_extensions import disjoint_base
@@ -17,9 +17,10 @@ __all__ = [
     "atomic_state",
     "live_states",
     "read_entry",
+    "read_records",
     "recalls",
     "register_tag",
-    "state_of",
+    "states_of",
     "tag_of",
 ]
 
@@ -45,6 +46,9 @@ def read_entry(entry: bytes, prefixes: tuple[bytes, ...], tags: dict[bytes, int]
 def register_tag(register: Register) -> int: ...
 def tag_of(object_key: bytes, record: Record) -> int: ...
 def atomic_state(register: Register) -> list[Any]: ...
-def state_of(object_key: bytes, record: Record, cluster: bytes) -> list[Any]: ...
+def read_records(
+    replica: Replica, position_of: Callable[[bytes], int], names: list[bytes], size_max: int
+) -> tuple[list[bytes], list[int], list[Record | None]]: ...
+def states_of(object_keys: list[bytes], records: list[Record], cluster: bytes) -> list[list[Any] | None]: ...
 def live_states(records: list[tuple[bytes, Record]], now: int, cluster: bytes) -> list[tuple[bytes, list[Any]]]: ...
 def recalls(replica: Replica, object_key: bytes, digest: int) -> bool: ...

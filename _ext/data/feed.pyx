@@ -4,7 +4,7 @@ An entry lies in `Family.MERKLE` under ``LOG_PREFIX + position``. Its *position*
 end, and the salt of the node's start (8 bytes each). Its value is a timestamp (8), then for each key its tag (8), its
 size (2) and the key. All numbers are big-endian.
 
-A *tag* tells two states of one key apart: see `tag_of`. `state_of` returns a state as consumers get it.
+A *tag* tells two states of one key apart: see `tag_of`. `states_of` returns states as consumers get them.
 
 May not: read or trim the log, which `dynafast.core.feed.log` does.
 """
@@ -24,6 +24,8 @@ from dynafast._ext.data.retried cimport shown_time
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
 
+from dynafast.errors import StoreError
+
 cdef enum:
     PREFIX_SIZE = 6
     KEY_SIZE = PREFIX_SIZE + 16
@@ -40,9 +42,10 @@ __all__ = [
     "atomic_state",
     "live_states",
     "read_entry",
+    "read_records",
     "recalls",
     "register_tag",
-    "state_of",
+    "states_of",
     "tag_of",
 ]
 
@@ -64,9 +67,45 @@ cpdef list atomic_state(Register register):
     return [register_tag(register), register.value, register.version, register.end, register.fence, register.collection]
 
 
-def state_of(bytes object_key not None, Record record not None, bytes cluster not None):
-    """Return the state in a record, as STATES has it. Raises CorruptRecordError."""
-    return _state_of(object_key, record, context_seal(cluster))
+def read_records(Replica replica not None, position_of, list names not None, Py_ssize_t size_max):
+    """Read the records of stored keys, until they have *size_max* bytes.
+
+    Return a list of their object keys, one of their partitions, and one of their records. A missing record is an empty
+    one, and one that cannot be read is None.
+    """
+    cdef list keys = []
+    cdef list partitions = []
+    cdef list records = []
+    cdef Py_ssize_t size = 0
+    cdef uint8_t[POSITION_SIZE] position
+    cdef bytes name, key
+    read = replica.read
+    for name in names:
+        if size >= size_max:
+            break
+        store_be(position, position_of(name), POSITION_SIZE)
+        key = PyBytes_FromStringAndSize(<const char *>position, POSITION_SIZE) + name
+        try:
+            record = read(key) or replica.nothing
+            size += record.size()
+        except StoreError:
+            record = None
+        keys.append(key)
+        partitions.append(replica.partition_of(key))
+        records.append(record)
+    return keys, partitions, records
+
+
+def states_of(list object_keys not None, list records not None, bytes cluster not None):
+    """Return the state in each record, as STATES has it; None for a corrupt one."""
+    cdef uint64_t seal = context_seal(cluster)
+    cdef list states = []
+    for key, record in zip(object_keys, records, strict=True):
+        try:
+            states.append(_state_of(<bytes?>key, <Record?>record, seal))
+        except StoreError:
+            states.append(None)
+    return states
 
 
 def live_states(list records not None, uint64_t now, bytes cluster not None):

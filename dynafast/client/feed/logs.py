@@ -41,7 +41,7 @@ class _Reader(Asker):
         server: the id of the node to which that was sent.
     """
 
-    tags: dict[bytes, int | None] = field(default_factory=dict)
+    tags: dict[bytes, int] = field(default_factory=dict)
     position: bytes | None = None
     goal: tuple[int, bytes] | None = None
     turn: int = 0
@@ -120,17 +120,7 @@ class LogReaders:
 
     def _next_keys(self, reader: _Reader) -> list[bytes]:
         """Return the first keys of a reader that no request is reading. Drop the delivered ones that precede them."""
-        keys, delivered = [], []
-        for key, tag in reader.tags.items():
-            if self._deliveries.has(key, tag):
-                delivered.append(key)
-            elif key not in self._requests.reading:
-                keys.append(key)
-                if len(keys) == FEED_KEYS_MAX:
-                    break
-        for key in delivered:
-            del reader.tags[key]
-        return keys
+        return self._deliveries.tags.next_keys(reader.tags, self._requests.reading, FEED_KEYS_MAX)
 
     def _take(self, id: bytes, log: Log, reader: _Reader, keys: list[bytes], ticket: Ticket) -> DynafastError | None:
         """Take in the outcome of a reader's request. Return why it should be sent again."""
@@ -159,13 +149,7 @@ class LogReaders:
         place.learn(response, self.turn, new=self._place.is_new)
 
     def _take_states(self, id: bytes, reader: _Reader, keys: list[bytes], states: list[Any]) -> DynafastError | None:
-        for key, state in zip(keys, states, strict=True):
-            tag = reader.tags.pop(key)
-            if state is None:
-                reader.tags[key] = tag  # at the end, so that it does not hold up the others
-            elif not self._deliveries.has(key, state[0]):
-                self._deliveries.remember(key, state[0])
-                self._deliveries.states.append((key, state))
+        self._deliveries.states += self._deliveries.tags.deliver(reader.tags, keys, states)
         self._advance(id, reader)
         return None if any(states) else unread_error(keys[0])
 

@@ -8,18 +8,20 @@ the only copy of a write. Any two majorities share a seat, so a later read never
 * An atomic key's state is this node's if a majority has the same record and no higher promise. Otherwise the key's
   usual leader runs an agreement. That begins after this node's vote, and so decides what the vote has left open.
 
+Usually all replicas agree. So keys on the same seats are counted as one group, until a response tells them apart.
+
 A key that cannot be read now has no state in the response, and the consumer asks again.
 """
 
-from collections.abc import Callable, Iterable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 from dynafast import messages
 from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided
-from dynafast._ext.data.feed import atomic_state, recalls, state_of
+from dynafast._ext.data.feed import atomic_state, read_records, recalls, states_of
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer, View, count_hosts
@@ -42,7 +44,6 @@ from dynafast.errors import (
     StoreError,
 )
 from dynafast.messages import Confirmations, R
-from dynafast.storage.interface import object_key
 
 READS_MAX = 64  # requests at once
 SIZE_MAX = 1024 * 1024  # bytes of values in one message, after which the other keys are left out
@@ -53,19 +54,22 @@ Votes = dict[int, int]  # host -> the seats that it has stated, as bits
 IsQuorum = Callable[[Iterable[tuple[int, int]], int, int], bool]  # takes votes, a number of hosts, and the partition
 
 
-@dataclass(slots=True)
-class _ReadKey:
-    """One key of a read.
+@dataclass(slots=True, eq=False)
+class _Group:
+    """Keys of a read that lie on the same seats, and have had the same votes. A key that differs somewhere is alone.
 
     Attributes:
-        key, partition: the object key, and where it lies.
-        holders, hosts: the nodes that serve it, and the number of their hosts.
-        own: this node's record.
+        members: their indexes in the read.
+        key, partition: the object key of the first, and where it lies.
+        holders, hosts: the nodes that serve them, and the number of their hosts.
+        own: this node's record of the first.
         merged: that, merged with those of the others.
-        heard: the seats that have reported their record.
-        synced: the seats that have synced *merged*.
+        heard: the seats that have reported their records.
+        synced: the seats that have synced *merged*, and this node's records of the other members.
+        is_done: whether they have their states.
     """
 
+    members: list[int]
     key: bytes
     partition: int
     holders: tuple[Peer, ...]
@@ -74,7 +78,7 @@ class _ReadKey:
     merged: Record
     heard: Votes = field(default_factory=dict)
     synced: Votes = field(default_factory=dict)
-    state: State | None = None
+    is_done: bool = False
 
 
 class FeedReads(RequestHandler):
@@ -110,13 +114,12 @@ class FeedReads(RequestHandler):
             losses = self.cluster.membership.losses
             connection.reply(id, {"node": self.cluster.own.id, "states": states, "losses": losses})
 
-        view = self.cluster.view
-        self.read(request.keys, view, lambda votes, hosts, _partition: view.quorums.agrees(votes, hosts), reply)
+        self.read(request.keys, self.cluster.view, None, reply)
 
     def read(
-        self, keys: list[bytes], view: View, is_heard: IsQuorum, done: Callable[[list[State | None]], None]
+        self, keys: list[bytes], view: View, is_heard: IsQuorum | None, done: Callable[[list[State | None]], None]
     ) -> None:
-        """Read stored keys from so many seats of *view* that *is_heard* holds. Call *done* with their states."""
+        """Read stored keys from a majority of the seats of *view*, or until *is_heard*. Call *done* with the states."""
 
         def padded(states: list[State | None]) -> None:
             done(states + [None] * (len(keys) - len(states)))
@@ -226,73 +229,125 @@ class _Read:
     """One STATES. It compares the replicas, then resolves the keys on which they differ, and calls *done* once."""
 
     def __init__(
-        self, handler: FeedReads, view: View, is_heard: IsQuorum, done: Callable[[list[State | None]], None]
+        self, handler: FeedReads, view: View, is_heard: IsQuorum | None, done: Callable[[list[State | None]], None]
     ) -> None:
         self._handler, self._cluster, self._done = handler, handler.cluster, done
         self._view = view
         self._are_heard = is_heard
         self._epoch = self._cluster.replica.epoch  # the lowest GC epoch in which one of the records was read
-        self._keys: list[_ReadKey] = []
-        self._open: list[_ReadKey] = []  # those for which this phase waits
+        # These have an element for each key.
+        self._keys: list[bytes] = []
+        self._records: list[Record] = []
+        self._group_of: dict[int, _Group] = {}
+        self._states: list[State | None] = []
+        self._groups: list[_Group] = []
+        self._open: list[_Group] = []  # those for which this phase waits
 
-    def begin(self, keys: list[bytes]) -> None:
+    def begin(self, names: list[bytes]) -> None:
         """Read this node's records, and have the other seats compare theirs."""
-        cluster = self._cluster
-        readable: list[tuple[_ReadKey, int]] = []
-        size = 0
-        for name in keys:
-            if size >= SIZE_MAX:
-                break
-            key = object_key(self._handler.runner.requests.position(name), name)
-            partition = cluster.partition_of(key)
-            holders = self._view.holders[partition]
-            one = _ReadKey(key, partition, holders, count_hosts(holders), ABSENT, ABSENT)
-            self._keys.append(one)
-            with suppress(StoreError):  # the other seats may be enough
-                one.own = one.merged = self._own_record(key)
-                size += one.own.size()
-                readable.append((one, cluster.view.own[partition]))
-        self._open = self._keys[:]
+        own_rows = self._load(names)
+        self._states = [None] * len(self._keys)
+        self._open = self._groups[:]
         asks: list[tuple[Send, Respond[Confirmations]]] = []
-        for peer, some in _by_peer((peer, one) for one in self._keys for peer in one.holders if not peer.me).items():
-            request = messages.Confirm(self._epoch, [(one.key, one.own.digest()) for one in some])
-            asks.append((partial(self._handler.confirm, peer, request), partial(self._compared, peer, some)))
-        own: Confirmations = self._epoch, [(seats, True) for _, seats in readable]
+        others = _by_peer((peer, one) for one in self._groups for peer in one.holders if not peer.me)
+        digests = [record.digest() for record in self._records] if others else []
+        for peer, groups in others.items():
+            asked = [index for one in groups for index in one.members]
+            request = messages.Confirm(self._epoch, [(self._keys[index], digests[index]) for index in asked])
+            asks.append((partial(self._handler.confirm, peer, request), partial(self._compared, peer, asked)))
+        own: Confirmations = self._epoch, own_rows
 
         def confirm_own(respond: Respond[Confirmations]) -> None:
             self._handler.after_sync(partial(respond, own, None))
 
-        asks.append((confirm_own, partial(self._compared, cluster.me, [one for one, _ in readable])))
+        asks.append((confirm_own, partial(self._compared, self._cluster.me, range(len(own_rows)))))
         gather(asks, until=lambda: not self._open, done=self._resolve)
 
-    def _own_record(self, key: bytes) -> Record:
-        return self._cluster.replica.read(key) or ABSENT
+    def _load(self, names: list[bytes]) -> list[tuple[int, bool | bytes]]:
+        """Read this node's records, up to `SIZE_MAX`, and group their keys. Return its own response to CONFIRM."""
+        cluster = self._cluster
+        position_of = self._handler.runner.requests.position
+        self._keys, partitions, found = read_records(cluster.replica, position_of, names, SIZE_MAX)
+        # If a record cannot be read, the other seats may be enough.
+        self._records = [ABSENT if record is None else record for record in found]
+        own = cluster.view.own
+        rows: list[tuple[int, bool | bytes]]
+        rows = [(own[partition], record is not None) for partition, record in zip(partitions, found, strict=True)]
+        holders = self._view.holders
+        # Whether a quorum other than a majority is heard may depend on the partition.
+        kinds: list[Hashable] = [holders[one] for one in partitions] if self._are_heard is None else [*partitions]
+        members: defaultdict[Hashable, list[int]] = defaultdict(list)
+        for index, key in enumerate(self._keys):
+            kind = (kinds[index], is_decided(self._records[index])) if is_atomic_key(key) else kinds[index]
+            members[kind].append(index)
+        for indexes in members.values():
+            first = indexes[0]
+            peers = holders[partitions[first]]
+            record = self._records[first]
+            one = _Group(indexes, self._keys[first], partitions[first], peers, count_hosts(peers), record, record)
+            self._groups.append(one)
+            self._group_of |= dict.fromkeys(indexes, one)
+        return rows
 
-    def _compared(self, peer: Peer, keys: list[_ReadKey], response: Confirmations | None, _error: object) -> None:
+    def _apart(self, members: list[int]) -> _Group:
+        """Return a group of just these keys, which are in one group. It begins with the votes that they have had."""
+        one = self._group_of[members[0]]
+        if len(members) == len(one.members):
+            return one
+        part = replace(one, heard=dict(one.heard), synced=dict(one.synced))
+        leaving = set(members)
+        self._assign(one, [index for index in one.members if index not in leaving])
+        self._assign(part, members)
+        self._groups.append(part)
+        if one in self._open:
+            self._open.append(part)
+        return part
+
+    def _assign(self, one: _Group, members: list[int]) -> None:
+        one.members = members
+        one.key = self._keys[members[0]]
+        one.partition = self._cluster.partition_of(one.key)
+        one.own = one.merged = self._records[members[0]]
+        for index in members:
+            self._group_of[index] = one
+
+    def _compared(self, peer: Peer, asked: Sequence[int], response: Confirmations | None, _error: object) -> None:
         epoch, rows = response or (0, [])
-        for one, (seats, result) in zip(keys, rows, strict=False):
-            if not seats or result is False or one.state is not None:
+        agreeing: dict[tuple[_Group, int], list[int]] = {}
+        for index, (seats, result) in zip(asked, rows, strict=False):
+            one = self._group_of[index]
+            if not seats or result is False or one.is_done:
                 continue
-            record = one.own
-            if result is not True:
-                try:
-                    record = Record.decode(result)
-                except ValueError:
-                    continue
-                merged = one.merged.merge(record)
-                if merged.digest() != one.merged.digest():
-                    one.merged, one.synced, self._epoch = merged, {}, min(self._epoch, epoch)
-            self._vote(one.heard, peer, seats)
-            if record is one.merged or record.digest() == one.merged.digest():
-                self._vote(one.synced, peer, seats)
+            if result is True:
+                agreeing.setdefault((one, seats), []).append(index)
+                continue
+            try:
+                record = Record.decode(result)
+            except ValueError:
+                continue
+            one = self._apart([index])
+            merged = one.merged.merge(record)
+            if merged.digest() != one.merged.digest():
+                one.merged = merged
+                one.synced = {}
+                self._epoch = min(self._epoch, epoch)
+            self._count(one, peer, seats, record)
+        for (_, seats), members in agreeing.items():
+            one = self._apart(members)
+            self._count(one, peer, seats, one.own)
         self._open = [one for one in self._open if not self._conclude(one) and not self._is_heard(one)]
+
+    def _count(self, one: _Group, peer: Peer, seats: int, record: Record) -> None:
+        """Count the *seats* of a peer that has synced *record*."""
+        self._vote(one.heard, peer, seats)
+        if record is one.merged or record.digest() == one.merged.digest():
+            self._vote(one.synced, peer, seats)
 
     def _resolve(self) -> None:
         """Write back the ordinary keys that no majority has, and have agreements decide the atomic ones."""
         behind, undecided, size = [], [], 0
-        for one in self._keys:
-            if one.state is not None:
-                continue
+        for index in sorted(index for one in self._groups if not one.is_done for index in one.members):
+            one = self._apart([index])
             if is_atomic_key(one.key):
                 leader = next((peer for peer in one.holders if peer.me or peer.usable), None)
                 undecided += [] if leader is None else [(leader, one)]
@@ -307,44 +362,49 @@ class _Read:
         for peer, some in _by_peer(undecided).items():
             agreement = messages.Settle([one.key for one in some])
             asks.append((partial(self._handler.settle, peer, agreement), partial(self._settled, some)))
-        gather(asks, until=self._is_resolved, done=lambda: self._done([one.state for one in self._keys]))
+        gather(asks, until=self._is_resolved, done=lambda: self._done(self._states))
 
-    def _written(self, peer: Peer, keys: list[_ReadKey], response: Confirmations | None, _error: object) -> None:
+    def _written(self, peer: Peer, keys: list[_Group], response: Confirmations | None, _error: object) -> None:
         for one, (seats, result) in zip(keys, response[1] if response else [], strict=False):
-            if seats and result is True and one.state is None:
+            if seats and result is True and not one.is_done:
                 self._vote(one.synced, peer, seats)
                 self._conclude(one)
 
-    def _settled(self, keys: list[_ReadKey], response: list[State | None] | None, _error: object) -> None:
+    def _settled(self, keys: list[_Group], response: list[State | None] | None, _error: object) -> None:
         if response is not None:
             for one, state in zip(keys, response, strict=True):
-                is_valid = messages.fits(state, messages.AtomicState)
-                one.state = state if is_valid else None
+                one.is_done = messages.fits(state, messages.AtomicState)
+                self._states[one.members[0]] = state if one.is_done else None
 
     def _is_resolved(self) -> bool:
-        return all(one.state is not None for one in self._open)
+        return all(one.is_done for one in self._open)
 
-    def _conclude(self, one: _ReadKey) -> bool:
-        """Give a key its state if a majority has synced it. Return whether it has one."""
+    def _conclude(self, one: _Group) -> bool:
+        """Give keys their states if a majority has synced them. Return whether that is so."""
         is_atomic = is_atomic_key(one.key)
         if self._is_majority(one, one.synced) and (is_decided(one.own) if is_atomic else self._is_heard(one)):
-            with suppress(StoreError):
-                one.state = state_of(one.key, one.merged, self._cluster.facts.cluster)
-        return one.state is not None
+            one.is_done = True
+            keys = [self._keys[index] for index in one.members]
+            records = [one.merged, *(self._records[index] for index in one.members[1:])]
+            for index, state in zip(one.members, states_of(keys, records, self._cluster.facts.cluster), strict=True):
+                self._states[index] = state
+        return one.is_done
 
-    def _is_majority(self, one: _ReadKey, votes: Votes) -> bool:
+    def _is_majority(self, one: _Group, votes: Votes) -> bool:
         return self._view.quorums.agrees(votes.items(), one.hosts)
 
-    def _is_heard(self, one: _ReadKey) -> bool:
+    def _is_heard(self, one: _Group) -> bool:
+        if self._are_heard is None:
+            return self._is_majority(one, one.heard)
         return self._are_heard(one.heard.items(), one.hosts, one.partition)
 
     def _vote(self, votes: Votes, peer: Peer, seats: int) -> None:
         votes[peer.host] = votes.get(peer.host, 0) | seats & self._view.scope
 
 
-def _by_peer(pairs: Iterable[tuple[Peer, _ReadKey]]) -> dict[Peer, list[_ReadKey]]:
-    """Group keys by the node to ask, without the nodes that cannot be reached."""
-    groups: dict[Peer, list[_ReadKey]] = {}
+def _by_peer(pairs: Iterable[tuple[Peer, _Group]]) -> dict[Peer, list[_Group]]:
+    """Sort groups by the node to ask, without the nodes that cannot be reached."""
+    groups: dict[Peer, list[_Group]] = {}
     for peer, one in pairs:
         groups.setdefault(peer, []).append(one)
     return {peer: keys for peer, keys in groups.items() if peer.me or peer.usable}
