@@ -114,6 +114,7 @@ class Place:
     def learn(self, response: dict[str, Any], turn: int, *, new: bool) -> None:
         """Take in the members that a poll has listed. *new*: no cursor has been handed out yet."""
         kept = {id: (keeper, end) for id, keeper, end in response.get("kept", ())}
+        ended = dict(response.get("ended", ()))
         for id, generation, host, address in response["members"]:
             if id in self.departed:
                 continue
@@ -127,12 +128,28 @@ class Place:
             if address is None:
                 self.departed.add(id)
                 known = self.logs.pop(id, None)
-                if not new:
+                is_read = known is not None and id in ended and known.position == ended[id]
+                if not new and not is_read:
                     self.lose(host if known is None else known.host, turn)
                 continue
             log = self.logs.setdefault(id, Log(host, None if new else LOG_START))
             if generation >= log.generation:
                 log.host, log.address, log.generation = host, str(address), generation
+
+    def pass_ended(self, response: dict[str, Any], turn: int) -> None:
+        """Count as read the logs of members that no longer stand in for the primary region, if they are at their ends.
+
+        So the feed does not wait for their region. The poll of *turn* vouches for that, unless it went to one of them.
+        """
+        ended = dict(response.get("ended", ()))
+        if response["node"] in ended:
+            return
+        for id, end in ended.items():
+            log = self.logs.get(id)
+            if log is not None and (log.position == end or self.is_new):
+                log.position = end
+                log.fresh = max(log.fresh, turn)
+                log.w = response["w"]
 
     def _has_left(self, id: bytes) -> bool:
         return id in self.departed or (id in self.logs and self.logs[id].keeper is not None)

@@ -147,6 +147,7 @@ class LogReaders:
         reader.goal = reader.goal or (reader.turn, response["head"])
         self._advance(id, reader)
         place.learn(response, self.turn, new=self._place.is_new)
+        place.pass_ended(response, reader.turn)
 
     def _take_states(self, id: bytes, reader: _Reader, keys: list[bytes], states: list[Any]) -> DynafastError | None:
         self._deliveries.states += self._deliveries.tags.deliver(reader.tags, keys, states)
@@ -168,7 +169,11 @@ def checked_poll(response: dict[str, Any]) -> dict[str, Any]:
     """Return a response to FEED. Raises PeerProtocolError if it is malformed."""
     match response:
         case {"lost": bool(), "position": bytes(), "head": bytes(), "keys": [*keys], "tags": [*tags], "w": int()}:
-            listed = _are_all(_is_member, response.get("members")) and _are_all(_is_kept, response.get("kept", []))
+            listed = (
+                _are_all(_is_member, response.get("members"))
+                and _are_all(partial(_is_row, 3), response.get("kept", []))
+                and _are_all(partial(_is_row, 2), response.get("ended", []))
+            )
             if listed and len(keys) == len(tags) and set(map(type, keys)) <= {bytes}:
                 return response
     raise PeerProtocolError("a response to FEED is malformed")
@@ -178,11 +183,8 @@ def _are_all(is_valid: Callable[[object], bool], rows: object) -> bool:
     return isinstance(rows, list) and all(map(is_valid, rows))
 
 
-def _is_kept(row: object) -> bool:
-    match row:
-        case [bytes(), bytes(), bytes()]:
-            return True
-    return False
+def _is_row(count: int, row: object) -> bool:
+    return isinstance(row, list) and [type(field) for field in row] == [bytes] * count
 
 
 def _is_member(row: object) -> bool:

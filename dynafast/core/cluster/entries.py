@@ -15,7 +15,7 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
 from dynafast.errors import PeerProtocolError
-from dynafast.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, EntryFields, Heir, StartFields, decode
+from dynafast.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, EntryFields, Heir, StartFields, Term, decode
 from dynafast.protocol import GONE, Status
 
 INCARNATION_SIZE = 8
@@ -108,6 +108,7 @@ class Entry:
             None: unknown. A copy that was stored before release 0.5.0 lacks this field, so comparisons ignore it.
         heir: who has taken the feed's log of a node that has left (`dynafast.core.feed.heirs`). Nodes of release 0.5.0
             drop this field, so comparisons ignore it too.
+        term: the last in which the node has stood in for the primary region (`dynafast.core.feed.sources`).
     """
 
     id: bytes
@@ -124,6 +125,7 @@ class Entry:
     earlier: tuple[Earlier, ...] = ()
     follows: tuple[bytes, ...] | None = field(default=None, compare=False)
     heir: Heir | None = field(default=None, compare=False)
+    term: Term | None = None
 
     @property
     def start(self) -> Start:
@@ -162,6 +164,8 @@ class Entry:
             fields["follows"] = list(self.follows)
         if self.heir is not None:
             fields["heir"] = list(self.heir)
+        if self.term is not None:
+            fields["term"] = list(self.term)
         return fields
 
     @classmethod

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from dynafast import messages
+from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.advice import no_feed
@@ -22,6 +23,8 @@ from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.log import FeedLog, StoredLog
+from dynafast.core.feed.sources import is_listed, is_source
+from dynafast.core.membership.leave import Leave
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError
 from dynafast.messages import Heir
 from dynafast.protocol import Status
@@ -59,6 +62,7 @@ class LogHandover(RequestHandler):
         self._taken = 0  # how often this node has accepted KEEP_LOG
         self._failures = 0  # each makes the next candidate the heir
         self._without_feed: set[tuple[bytes, int]] = set()  # the ids and generations of members that keep no logs
+        runner.component(Leave).hand_on_log = self._hand_on
 
     def ops(self) -> Ops:
         """See `Component`."""
@@ -66,34 +70,39 @@ class LogHandover(RequestHandler):
 
     # ---- the node that leaves
 
-    def is_needed(self) -> bool:
-        """Whether this node has a log, and some member may be able to keep it."""
-        return self.log is not None and bool(self._candidates())
-
-    def heir(self) -> Heir | None:
-        """Return the member that has all of this node's logs as they are now. If none has, continue to copy them."""
+    def _hand_on(self) -> tuple[bool, Heir | None]:
+        """Return whether this node may leave, and who has its logs as they are now. If it may not, continue to copy."""
         log = self.log
         candidates = self._candidates()
         if log is None or not candidates:
-            return None
+            return True, None
         self.runner.requests.commit()
         if self._copied in [Heir(peer.id, log.head) for peer in candidates]:
-            return self._copied
+            return self._has_dropped_all(), self._copied
         reached = [peer for peer in candidates if peer.usable]
         if reached and not self._conversations.full:
             self._conversations.start(self._copy_all(log, reached[self._failures % len(reached)]), self._ended)
-        return None
+        return False, None
+
+    def _has_dropped_all(self) -> bool:
+        """Whether all replicas have merged this node's records. The heir will read the logged keys without those."""
+        mode = self.cluster.replica.mode
+        return all(mode(partition) == MODE_NONE for partition in range(self.cluster.facts.partitions))
 
     def _candidates(self) -> list[Peer]:
-        """Return the members that stay, unless they are known to keep no logs.
+        """Return the members that stay and serve the feed, unless they are known to keep no logs.
 
         Those that follow this node in the order of ids come first, so that the workers of a host get different heirs.
         """
         cluster = self.cluster
+        if not is_listed(cluster.own, cluster.facts):
+            return []
         staying = [
             cluster.peers[entry.id]
             for entry in sorted(cluster.members(), key=lambda entry: entry.id < cluster.own.id)
-            if entry.status in STAYING and (entry.id, entry.generation) not in self._without_feed
+            if entry.status in STAYING
+            and is_source(entry, cluster.facts)
+            and (entry.id, entry.generation) not in self._without_feed
         ]
         return best_first(peer for peer in staying if peer.is_current or peer.link is None)
 

@@ -114,7 +114,7 @@ class FeedReads(RequestHandler):
             losses = self.cluster.membership.losses
             connection.reply(id, {"node": self.cluster.own.id, "states": states, "losses": losses})
 
-        self.read(request.keys, self.cluster.view, None, reply)
+        self.read(request.keys, self.cluster.voters, None, reply)
 
     def read(
         self, keys: list[bytes], view: View, is_heard: IsQuorum | None, done: Callable[[list[State | None]], None]

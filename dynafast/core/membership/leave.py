@@ -20,8 +20,6 @@ from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.feed.heirs import LogHandover
-from dynafast.core.transfer.drop import Drop
 from dynafast.errors import DynafastError
 from dynafast.limits import TIMEOUT_DEFAULT_MS
 from dynafast.protocol import Status
@@ -40,11 +38,13 @@ class Leave(BackgroundTask):
 
     Attributes:
         drain_redis: sends the Redis clients away, and returns whether they have gone. The Redis front end sets it.
+        hand_on_log: continues to hand on the log, and returns whether that is done, and to whom. The feed sets it.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.drain_redis: Callable[[], bool]
+        self.hand_on_log: Callable[[], tuple[bool, messages.Heir | None]]
         self._conversations = Conversations(runner, 1)
         self._next_ns = 0
         self._empty_ns: int | None = None  # since when the node has no seat and no hint; None: it has some
@@ -72,10 +72,8 @@ class Leave(BackgroundTask):
         if any(cluster.view.own) or cluster.own_seats() or cluster.given or cluster.replica.hints.pending:
             self._empty_ns = None
             return
-        logs = self.runner.component(LogHandover)
-        heir = logs.heir()
-        # The heir reads the logged keys without this node's records, so all their replicas must have those.
-        if logs.is_needed() and (heir is None or not self.runner.component(Drop).is_done):
+        is_handed_on, heir = self.hand_on_log()
+        if not is_handed_on:
             return
         self._drained = True
         if not self.drain_redis():

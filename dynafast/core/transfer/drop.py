@@ -79,11 +79,6 @@ class Drop(BackgroundTask):
         if due:
             self._start(due)
 
-    @property
-    def is_done(self) -> bool:
-        """Whether this node has dropped every partition that it should not keep."""
-        return not self._due
-
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
         return {"dropping": len(self._due)}

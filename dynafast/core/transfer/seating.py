@@ -13,6 +13,7 @@ from dynafast.core.background.conversation import RESPONSE_MS, Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
+from dynafast.core.feed.sources import StandIn
 from dynafast.core.membership.reachability import is_unreached
 from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.transfer.claim import CONSENT_NS, Asked, WaitError, asked_for, claim
@@ -177,4 +178,5 @@ class Seating:
             if given.get(partition, {}).pop(seat, None):  # this node has claimed its own gift back
                 identity.delete_given(batch, partition, seat)
         modes = {seat.partition: (MODE_GIVEN, b"") for seat in taken}  # the mode if this node loses the seat
-        cluster.change_own(batch, taken=taken, given=given, modes=modes)
+        term = self._runner.component(StandIn).term_with(taken)
+        cluster.change_own(batch, taken=taken, given=given, modes=modes, term=term)

@@ -13,6 +13,7 @@ Rules that this file owns:
 """
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 
 from dynafast import messages
@@ -22,7 +23,9 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Conversation, Rest, Sleep
 from dynafast.core.background.runner import BackgroundTask, Ops, RequestHandler
+from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.log import unlogged
+from dynafast.core.feed.sources import is_source
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError
 from dynafast.storage.interface import partition_range
@@ -99,7 +102,7 @@ def stream(
                 raise RefusedError("this node no longer needs the partition", code="no-seat")
             if epoch < replica.epoch:
                 break
-            with unlogged(replica):  # a stream brings no news, and consumers of the feed would read it all again
+            with nullcontext() if _brings_news(cluster, peer) else unlogged(replica):
                 merger.merge(max(1, min(runner.admission.piece_size(runner.build_count // 2), MERGE_MAX)))
         for key in (*corrupt, *merger.corrupt):  # comparing replicas repairs them
             runner.trace("transfer.skipped", key=key[:72], source=peer.name)
@@ -113,6 +116,11 @@ def stream(
             passed.share = share_below(after, cluster.facts.partitions)
             save(after)
     raise RefusedError(f"{peer.name} streams records of an earlier GC epoch", code="stale-round")
+
+
+def _brings_news(cluster: ClusterState, donor: Peer) -> bool:
+    """Whether a stream may have writes that the feed's logs lack. If it were logged, consumers would read it all."""
+    return is_source(cluster.own, cluster.facts) and not is_source(cluster.membership.entries[donor.id], cluster.facts)
 
 
 def share_below(cursor: bytes, partitions: int) -> float:

@@ -240,7 +240,7 @@ def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
 
     def tracked(polls: FeedPolls) -> int:
         cluster = polls.cluster
-        hosts = min(_fewest_hosts(cluster, holders) for holders in set(cluster.view.holders))
+        hosts = min(_fewest_hosts(cluster, holders) for holders in set(cluster.voters.holders))
         lost = _lost_logs(polls)
         for follower in followers:
             follower.quorum = min(follower.quorum, hosts)
