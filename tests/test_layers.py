@@ -60,6 +60,7 @@ NATIVE_ROOMS = {
         "caller",
         "limiter",
         "comparison",
+        "changes",
     ],
     "data": [
         "record",
