@@ -171,6 +171,15 @@ cdef int _begin_multi_key(RespConnection conn, Direct direct) except -1:
     return HANDLED
 
 
+cdef inline bint _may_have_rivals(RespConnection conn, MultiKeyCommand batch) noexcept:
+    """Whether a request that is in flight may have the next key of a command.
+
+    A command that writes has each key once. If it is the oldest command, all marks are its own, and stand for other
+    keys. Waiting for them would cost an fsync whenever two keys share a bucket, which is after about 40 keys.
+    """
+    return batch.direct.reads or not conn.in_turn(batch.slot)
+
+
 cdef bint _continue_batch(RespConnection conn) except -1:
     """Send the present `MultiKeyCommand`'s requests within the connection's limits; return whether all are sent."""
     cdef MultiKeyCommand batch = conn.batch
@@ -188,7 +197,7 @@ cdef bint _continue_batch(RespConnection conn) except -1:
             return True
         i = batch.next
         key = batch.keys[i]
-        if not conn._may_send() or _must_wait(conn, key, direct.reads):
+        if not conn._may_send() or (_may_have_rivals(conn, batch) and _must_wait(conn, key, direct.reads)):
             return False
         batch.next += 1
         operations = [[direct.operation, batch.values[i]]] if direct.form == PAIRS else direct.bare
