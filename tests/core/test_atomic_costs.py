@@ -296,3 +296,17 @@ def test_a_change_does_not_wait_for_what_a_majority_can_do_without(stalls: str) 
     assert replies == (1,) * 5
     assert took_ms[0] <= 70
     assert max(took_ms[1:]) <= 20
+
+
+# ---- commands on many keys
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_the_keys_of_one_command_share_their_syncs(nodes: int) -> None:
+    pipe = RedisPipe(Cluster(nodes).members[0], all_atomic=True)
+    cluster = pipe.member.cluster
+    keys = [f"key{number}" for number in range(400)]
+    _, one_key_ms = timed(cluster, pipe, "MSET first 1")
+    for command, expected in [(f"MSET {' 1 '.join(keys)} 1", "OK"), (f"DEL {' '.join(keys)}", len(keys))]:
+        reply, took_ms = timed(cluster, pipe, command)
+        assert (reply, took_ms <= 2 * one_key_ms) == (expected, True)

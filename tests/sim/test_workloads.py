@@ -5,6 +5,8 @@ from random import Random
 
 import pytest
 
+from dynafast.client.calls import Call
+from dynafast.client.results import PutResult
 from dynafast.limits import REPLICAS_MAX_COUNT
 from dynafast.sim.draw import WORKLOADS, draw, draw_quorums, draw_workloads
 from dynafast.sim.machines.world import World
@@ -56,3 +58,18 @@ def test_workloads_draw_every_legal_quorum():
     assert drawn == {(), *((n, r, w) for n in sizes for r in sizes[:n] for w in sizes[:n])}
     options = [draw(World(seed), nodes=5, ops=1, faults=None, workloads=["feed"]) for seed in range(30)]
     assert any(one.replicas // 2 + 1 < one.w < one.replicas for one in options)
+
+
+def test_clients_count_renew_and_delete_ranges_and_notice_a_renewal_that_writes_versions(monkeypatch):
+    def runs():
+        return (simulate(seed, nodes=3, ops=400, faults=frozenset()) for seed in (65, 85, 69, 38, 16, 54, 62))
+
+    result = next(run for run in runs() if run.outcomes.keys() >= {"count ok", "renew ok", "delete range ok"})
+    assert result.violation is None
+
+    def rewrite(call, contexts, options, _timeout):
+        yield from call._writing_all(PutResult, [(key, b"", context) for key, context in contexts.items()], options)
+        return set(contexts)
+
+    monkeypatch.setattr(Call, "_touch_all", rewrite)
+    assert any(str(run.violation).startswith("touch-holds:") for run in runs())
