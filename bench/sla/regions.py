@@ -2,6 +2,8 @@
 
 Six nodes talk through a relay on loopback, which delays all bytes between the regions. Rounds with and without that
 delay take turns. The bytes of a write include the heartbeats and the anti-entropy of its time.
+
+Atomic changes are timed in turns with those of a cluster without regions, whose three nodes use a relay too.
 """
 
 import argparse
@@ -62,6 +64,32 @@ def calls(cluster: Cluster, client: Client, rounds: int, visits: int) -> tuple[L
     return near, far
 
 
+def increments(clients: dict[str, Client], count: int) -> Latencies:
+    """Let the clients take turns to increment new atomic keys."""
+    latencies: Latencies = defaultdict(list)
+    for number in range(count):
+        for name, client in clients.items():
+            began = time.perf_counter()
+            client.atomic.increment(f"stock/{name}/{number}")
+            latencies[name].append(1000 * (time.perf_counter() - began))
+    return latencies
+
+
+def atomic_rows(cluster: Cluster, eu: Client, us: Client, partitions: int, count: int) -> list[list[object]]:
+    """Return how long an atomic change takes in the primary, and from the other region."""
+    with Cluster(3, partitions=partitions, network_faults=True, start_timeout_s=120) as single:
+        with single.client(side=single.nodes) as alone:
+            single.wait_until_clean()
+            cluster.delay(TRIP_MS / 2000, cluster.region("us"))
+            times = increments({"primary": eu, "alone": alone}, 10 * count) | increments({"elsewhere": us}, count)
+    primary, alone_ms, elsewhere = (median(times[name]) for name in ("primary", "alone", "elsewhere"))
+    return [
+        row("atomic change in the primary: median, ms", primary),
+        row("atomic change in the primary: that against no regions", primary / alone_ms, most=1.2),
+        row("atomic change from elsewhere: distant trips", round((elsewhere - primary) / TRIP_MS), most=1),
+    ]
+
+
 def times_to_show(writer: Client, reader: Client, count: int) -> list[float]:
     """Return for each of *count* writes the milliseconds from its start until the other region shows it."""
     times = []
@@ -95,7 +123,9 @@ def run(arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     partitions, rounds, visits, seconds = (16, 1, 5, 1) if options.quick else (1024, 10, 100, 20)
     try:
-        cluster = Cluster(6, regions=["eu", "us"], partitions=partitions, network_faults=True, start_timeout_s=120)
+        cluster = Cluster(
+            6, regions=["eu", "us"], primary="eu", partitions=partitions, network_faults=True, start_timeout_s=120
+        )
         with cluster, cluster.client(side=cluster.region("eu")) as eu, cluster.client(side=cluster.region("us")) as us:
             cluster.wait_until_clean()
             calls(cluster, eu, 1, visits)  # homes settle, and connections open
@@ -104,6 +134,7 @@ def run(arguments: Sequence[str]) -> int:
             writes, size = crossing(cluster, eu, seconds, WRITES_PER_S)
             cluster.wait_until_clean()
             _, idle_size = crossing(cluster, eu, seconds, 0)
+            atomic = atomic_rows(cluster, eu, us, partitions, visits)
     except DynafastError as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
@@ -115,6 +146,7 @@ def run(arguments: Sequence[str]) -> int:
     rows.append(row("p99 until the other region shows a write, ms", p99(shown), most=TRIP_MS / 2 + 50))
     rows.append(row(f"bytes for a write of 1 kB, at {writes / seconds:.0f} a second", size / writes, most=3500))
     rows.append(row("bytes a second without writes", idle_size / seconds))
+    rows += atomic
     text = table(["figure", "measured", "target", "result"], rows)
     print(text)
     save(options.json, "regions", arguments, rows=rows, text=text)

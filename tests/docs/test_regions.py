@@ -4,9 +4,13 @@ import re
 from contextlib import ExitStack
 from types import SimpleNamespace
 
+from dynafast import Client
+from dynafast.access import Level
+from dynafast.security.authority import Authority
 from dynafast.testing import Cluster
 from tests.cluster.command import run, said
-from tests.cluster.load import Load, free_address
+from tests.cluster.load import Load, eventually, free_address
+from tests.cluster.workers import Crew
 from tests.docs.typist import Typist, examples
 
 COMMANDS = [example.text for example in examples("docs/operations/regions.md")]
@@ -32,9 +36,67 @@ def survived(plan, keys):
 
 def test_the_example_creates_two_regions(tmp_path):
     with Typist(tmp_path, {"127.0.0.1:7411": free_address(), "127.0.0.1:7412": free_address()}) as typist:
-        for text in COMMANDS[:3]:
+        for text in COMMANDS[1:4]:
             typist.type(text.replace("dynafast init", "dynafast init --partitions 8"))
         assert "Region us is" in typist.type("dynafast status")
+
+
+class Sites(ExitStack):
+    """Machines with TLS. The first of each region has workers, and those of eu have no zone."""
+
+    def __init__(self, folder):
+        super().__init__()
+        self.folder, self.machines = folder, {}
+        self.authority = Authority.create(folder / "ca")
+        self.tls = {"ca": str(folder / "ca/authority.crt"), "token": self.authority.token("tests", Level.ADMIN)}
+
+    def start(self, name, *options):
+        seed = ["--join", self.machines["eu1"].addresses[0]] if self.machines else ["--partitions", "8"]
+        options = [*options, *seed, "--certs", str(self.authority.node(name)), "--memory", "64"]
+        self.machines[name] = machine = Crew(self.folder, *options, name=name, workers=2 if "1" in name else None)
+        machine.launch()
+        self.callback(machine.end)
+        machine.await_ready()
+
+    def addresses(self, region):
+        return [f"tls://{it}" for name, one in self.machines.items() if region in name for it in one.addresses]
+
+    def of(self, region):
+        return SimpleNamespace(client=lambda timeout: Client(self.addresses(region), timeout=timeout, **self.tls))
+
+    def run(self, region, *words):
+        at = SimpleNamespace(addresses=self.addresses(region))
+        return said(run(at, *words, "--ca", self.tls["ca"], "--token", self.tls["token"]))
+
+
+def test_a_cluster_with_tls_and_workers_gains_a_region_under_load_and_fails_over_to_it(tmp_path):
+    with Sites(tmp_path) as sites:
+        for name in ("eu1", "eu2", "eu3"):
+            sites.start(name)
+        with sites.of("eu").client(timeout=20) as client, Load(sites.of("eu"), workers=1, pause_s=0.04) as load:
+            assert client.atomic.increment("steps") == 1
+            assert sites.run("eu", *command("regions add"))[0] == 0
+            assert sites.run("eu", *command("regions add"))[0] == 0, "it can be run again"
+            for count, name in enumerate(("us1", "us2", "us3"), 2):
+                assert survived(sites.run("eu", *command("plan join"))[1], "atomic") == ("1", "1")
+                sites.start(name, *command("--name us2")[1:3])
+                load.more(10)
+                assert client.atomic.increment("steps") == count
+            eventually(lambda: sites.run("eu", "check")[0] == 0, "us has all copies", within_s=90, every_s=0.5)
+        assert load.failures == []
+
+        for name in ("eu1", "eu2", "eu3"):
+            sites.machines.pop(name).end()
+        with sites.of("us").client(timeout=20) as client:
+            eventually(lambda: sum(it["alive"] for it in client.status()["members"]) == 4, "eu is down", every_s=0.2)
+            for name in ("eu1", "eu2"):
+                assert sites.run("us", "remove", name, "--accept-loss")[0] == 0
+            status, refusal = sites.run("us", "remove", "eu3", "--accept-loss")
+            assert status != 0
+            assert "--failover" in refusal
+            assert sites.run("us", *command("--failover"))[0] == 0
+            assert client.atomic.increment("steps") == 5
+        load.assert_nothing_lost(sites.of("us"))
 
 
 def test_a_region_is_opened_and_closed_under_load():

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dynafast import RefusedError
+from dynafast import RefusedError, UnavailableError
 from dynafast.testing import COMMAND, Cluster
 from tests.cluster.load import Load
 from tests.upgrade import releases
@@ -113,6 +113,30 @@ def test_a_rolling_upgrade_and_its_rollback_with_workers_and_tls_fail_no_request
                     client.upgrade()
         with machines.client() as client:
             assert_all_went_well(load, client, old, new)
+
+
+def test_a_cluster_with_regions_upgrades_node_by_node_and_all_its_regions_still_vote(tmp_path):
+    cluster = Cluster(4, regions=["eu", "us"], partitions=8, folder=tmp_path, options=["--memory", "64"])
+    cluster.command = releases.command(releases.build("0.5.0"))
+    with cluster:
+        for zone in ("eu", "us"):
+            cluster.add_node("--zone", zone)
+        eu, us = (cluster.client(side=cluster.region(name), timeout=30) for name in ("eu", "us"))
+        with eu, us, Load(cluster, workers=1, pause_s=0.04) as load:
+            for count, node in enumerate(cluster.nodes):
+                node.stop()
+                node.command = COMMAND
+                node.start()
+                cluster.wait_until_up()
+                load.more(10)
+                assert [client.atomic.increment("steps") for client in (eu, us)] == [2 * count + 1, 2 * count + 2]
+            assert "primary" not in eu.status()["cluster"]
+            for node in cluster.region("us"):
+                node.stop()
+            with pytest.raises(UnavailableError, match="replicas in all regions"):
+                eu.atomic.get("steps", timeout=1)
+        assert load.failures == []
+        load.assert_nothing_lost()
 
 
 def test_nodes_of_either_release_join_each_other_and_respond_to_the_upgrade_of_0_5_0(tmp_path):
