@@ -31,13 +31,14 @@ def explore_seeds(
     as_json: bool,
     rules: Path | None = None,
     regions: int = 0,
+    primary: bool = False,
 ) -> bool:
     """Explore the schedules from *seed* on. Return whether all have passed."""
     if count is None and minutes is None:
         count = DEFAULT_COUNT
     if count is not None and count <= BATCH_COUNT:
         jobs = 1
-    run = partial(explore, faults=named_faults(faults), bugs=bugs, regions=regions)
+    run = partial(explore, faults=named_faults(faults), bugs=bugs, regions=regions, primary=primary)
     total, printed_s = Tally(), time.monotonic()
     for tally in in_parallel(run, batches(seed, count, minutes), jobs):
         total.add(tally)

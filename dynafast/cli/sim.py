@@ -25,7 +25,7 @@ from dynafast.errors import ConfigError
 from dynafast.limits import REGIONS_MAX_COUNT
 from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.draw import draw_regions, draw_workloads, named_faults
+from dynafast.sim.draw import draw_regions, draw_workloads, draws_primary, named_faults
 from dynafast.sim.parallel import in_parallel
 from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, lacking, play, scenarios
@@ -37,7 +37,7 @@ FAILED = 1
 SEED_MAX = 2**32
 AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
 REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "as_json"}
-EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules", "regions"}
+EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules", "regions", "primary"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 WORDS = "dynafast.sim.words"  # the key of the command's arguments in its context
 CHECKOUT = Path(__file__).parents[2]  # unless the package is installed
@@ -71,6 +71,11 @@ class _ScenarioName(click.Choice[str]):
     "--regions",
     type=click.IntRange(2, REGIONS_MAX_COUNT),
     help="Give the cluster so many regions. By default it then has three nodes in each, and one more.",
+)
+@click.option(
+    "--primary",
+    is_flag=True,
+    help="Let atomic keys vote in a primary region. A seed may add the other regions later, and move the voting seats.",
 )
 @click.option("--ops", type=click.IntRange(1), default=2000, show_default=True, help="Number of client requests.")
 @click.option(
@@ -128,6 +133,7 @@ def sim(
     seed: int | None,
     nodes: int,
     regions: int | None,
+    primary: bool,
     ops: int,
     faults: str,
     broken_rules: tuple[str, ...],
@@ -170,10 +176,13 @@ def sim(
             raise ConfigError(f"--break must be one of {', '.join(bugs())}, got {name!r}")
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
     jobs, regions = jobs or os.cpu_count() or 1, regions or 0
-    if regions and ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT:
-        nodes = 3 * regions + 1
+    least_regions = regions or (2 if primary else 0)
+    if least_regions and ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT:
+        nodes = 3 * least_regions + 1
     if nodes < regions:
         raise click.UsageError(f"--regions {regions} needs at least as many --nodes")
+    if nodes < least_regions:
+        raise click.UsageError("--primary needs at least two --nodes, one for each region")
     if check_rules is not None:
         _allow_only(ctx, {"check_rules"}, "--check-rules")
         ctx.exit(_check_rules(check_rules))
@@ -201,7 +210,8 @@ def sim(
             jobs=jobs,
             as_json=as_json,
             rules=rules,
-            regions=regions,
+            regions=least_regions,
+            primary=primary,
         )
         ctx.exit(Exit.DONE if passed else FAILED)
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
@@ -218,6 +228,7 @@ def sim(
         combine=combine,
         nodes=nodes,
         regions=regions,
+        primary=primary,
         ops=ops,
         faults=named_faults(faults),
         bugs=broken,
@@ -265,8 +276,9 @@ def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any
     draws_all = options["faults"] is None
     if combine or (draws_all and not workloads):
         workloads = {*workloads, *draw_workloads(seed, always=combine)}
-    if draws_all and not options["regions"]:
-        options["regions"] = draw_regions(seed, options["nodes"])
+    if not options["regions"] and (draws_all or options["primary"]):
+        options["regions"] = draw_regions(seed, options["nodes"], always=options["primary"])
+        options["primary"] |= bool(options["regions"]) and draws_primary(seed)
     return simulate(seed, workloads=workloads, **options)
 
 

@@ -26,6 +26,9 @@ def _workload(name: str, one_in: int) -> Feature:
 # The rarer ones cost more: a run with gateways takes as long as four others.
 FEATURES = {
     "regions": Feature(5, lambda options, _struck: options.regions),
+    # Only seeds with a primary region toss these two coins.
+    "added-regions": Feature(2, lambda options, _struck: options.added_regions),
+    "moved-votes": Feature(2, lambda options, _struck: options.moves_votes),
     "feed": _workload("feed", 12),
     "standby": _workload("standby", 20),
     "dynamodb": _workload("dynamodb", 30),

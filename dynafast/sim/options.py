@@ -4,6 +4,7 @@ from dataclasses import asdict, dataclass, field
 from math import ceil
 
 from dynafast.core.feed.log import FeedLimits
+from dynafast.sim.machines.network import REGIONS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +77,9 @@ class Options:
     zones: int = 1  # over which the hosts are spread in turn; with one, each region is a zone
     distance_ms: int = 0  # about how long bytes take between two of three regions; 0: there is one region
     regions: int = 0  # with N, R and W of their own, which the machines join in turns; 0: the cluster has none
+    primary: str | None = None  # the one of them whose seats alone vote; None: all seats do
+    added_regions: int = 0  # so many of them are added while the clients work
+    moves_votes: bool = False  # whether the primary is then closed, and opened again
     gc_wait_ms: int = 0  # how old a tombstone must be for GC; servers wait for `TIMEOUT_MAX_MS`
     workloads: tuple[str, ...] = ()  # that run beside the clients
     feed: FeedLimits | None = None  # None: the change feed is off
@@ -95,6 +99,22 @@ class Options:
     def hosts(self) -> int:
         """The number of hosts at the start."""
         return ceil(self.nodes / self.workers)
+
+    @property
+    def first_regions(self) -> tuple[str, ...]:
+        """The regions with which the cluster is created. It has none if all but one are added later."""
+        count = self.regions - self.added_regions
+        return REGIONS[:count] if count > 1 else ()
+
+    @property
+    def later_regions(self) -> tuple[str, ...]:
+        """The regions that it gains."""
+        return REGIONS[self.regions - self.added_regions : self.regions]
+
+    def nodes_in(self, region: str) -> int:
+        """Return a region's share of the nodes. Hosts join the regions in turns, the primary first."""
+        turn = sorted(REGIONS[: self.regions], key=lambda name: name != self.primary).index(region)
+        return sum(node // self.workers % self.regions == turn for node in range(self.nodes))
 
     def lines(self) -> list[str]:
         """Return one line per option."""

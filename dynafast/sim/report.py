@@ -14,6 +14,7 @@ def replay(result: Result, *, faults: str, bugs: frozenset[str] = frozenset()) -
     options = result.options
     words: list[object] = ["dynafast", "sim", *(f"--{name}" for name in options.workloads)]
     words += ["--regions", options.regions] if options.regions else []
+    words += ["--primary"] if options.primary else []
     words += ["--seed", result.seed, "--nodes", options.nodes, "--ops", options.ops, "--faults", faults]
     for name in sorted(bugs):
         words += ["--break", name]

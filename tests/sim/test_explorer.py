@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from dynafast.cli.sim import sim
 from dynafast.errors import ConfigError
 from dynafast.sim.explore.adversary import Adversary
-from dynafast.sim.explore.schedule import Schedule
+from dynafast.sim.explore.schedule import Schedule, Shape
 from dynafast.sim.explore.search import batches, explore, has_failure
 from dynafast.sim.explore.shrink import shrink
 from dynafast.sim.explore.trial import Rig, Trial, replay
@@ -18,20 +18,20 @@ from dynafast.sim.parallel import in_parallel
 
 def played(text):
     schedule = Schedule.parse(text)
-    trial = Trial(Rig(schedule.setup.nodes), schedule.setup)
+    trial = Trial(Rig(schedule.setup.shape), schedule.setup)
     assert trial.run(schedule.steps) == []
     return trial
 
 
 def test_schedules_of_a_shared_cluster_take_the_same_course_on_a_new_one():
     """A few do not, since the id of a request decides whether it is among the 3 % of gets that ask all replicas."""
-    rig, same = Rig(4), 0
+    rig, same = Rig(Shape(4)), 0
     for seed in range(20):
         adversary = Adversary(seed, ["skew", "drop", "suspect", "reset", "fallback"])
         drawn = Trial(rig, adversary.setup)
         drawn.run(adversary.steps(drawn))
         schedule = Schedule.parse(str(drawn.schedule))
-        again = Trial(Rig(4), schedule.setup)
+        again = Trial(Rig(Shape(4)), schedule.setup)
         again.run(schedule.steps)
         same += (again.schedule, again.history.outcomes) == (drawn.schedule, drawn.history.outcomes)
     assert same >= 18

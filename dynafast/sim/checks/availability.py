@@ -4,6 +4,7 @@ A put needs any W reachable hosts of its region. A get needs R, and may fail if 
 clients prove nothing about that, since the faults change while a request is in flight. So this check looks for
 *islands*: healthy nodes that reach each other and no other member, and agree on all member entries. It sends each
 island a put and a get for every partition, and judges the responses that come while the island is still the same.
+With a primary region, an island that has all voting seats of a key must also take an atomic change.
 
 Only a minority in which every node has restarted may refuse those, and so may nodes whose clocks disagree.
 """
@@ -14,7 +15,7 @@ from functools import partial
 from itertools import count, cycle
 from typing import Any, NamedTuple
 
-from dynafast.protocol import Op
+from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.belonging import are_most_hosts
 from dynafast.sim.checks.clocks import LEAD_SLACK_NS
 from dynafast.sim.checks.history import ViolationError
@@ -127,6 +128,21 @@ class AvailabilityWatch:
                 what = f"{op.name} of partition {partition} at {process.place}, which reaches {hosts} hosts"
                 judge = partial(self._judge, island, what, sim.world.now, sim.faults.total())
                 OperatorRequest(sim, process.host, op, [*fields, {"timeout": TIMEOUT_MS}], judge)
+        if sim.options.primary:
+            self._probe_voters(island)
+
+    def _probe_voters(self, island: Island) -> None:
+        """Change atomic keys of which the island has every voting seat. Other regions must not matter."""
+        sim, cluster = self._sim, island.processes[0].node.cluster
+        ids = {process.id for process in island.processes}
+        for process in island.processes:
+            key = b"available-%d" % next(self._numbers)
+            owners = cluster.seats.owners[sim.partition(ATOMIC_PREFIX + key)]
+            if all(seat in owners and owners[seat].node in ids for seat in sim.voting_seats):
+                what = f"CHANGE of {key!r} at {process.place}, which reaches all voting seats"
+                judge = partial(self._judge, island, what, sim.world.now, sim.faults.total())
+                fields = [key, "add", 1, key.rjust(16)[-16:], {"timeout": TIMEOUT_MS}]
+                OperatorRequest(sim, process.host, Op.CHANGE, fields, judge)
 
     def _new_keys(self) -> Iterator[tuple[int, bytes]]:
         """Yield each partition with a key in it that has never been used."""

@@ -22,14 +22,14 @@ KEYS_COUNT = 4  # of each look, so that some have their replicas among these nod
 
 
 def are_most_hosts(host: Host, ids: Collection[bytes]) -> bool:
-    """Whether some nodes are on most hosts that the node of *host* knows, or on most of several in its region."""
+    """Whether some nodes are on most voting hosts that *host* knows, or on most of several in its region."""
     cluster = host.node.cluster
 
     def are_most(members: list[Entry], least: int) -> bool:
         count = len({entry.host for entry in members if entry.id in ids})
         return count >= least and 2 * count > len({entry.host for entry in members})
 
-    return are_most(cluster.members(), 1) or are_most(cluster.local_members(), 2)
+    return are_most(cluster.voting_members(), 1) or are_most(cluster.local_members(), 2)
 
 
 def watch_apart(sim: SimulatedCluster, apart: list[Host]) -> None:
@@ -45,7 +45,7 @@ def _look(sim: SimulatedCluster, apart: list[Host], machines: int) -> None:
     for host in running:
         for op, fields in _requests(sim):
             OperatorRequest(sim, host, op, fields, partial(_judge, sim, apart, machines, f"{op.name} at {host.name}"))
-        if sim.facts.replicas == 1 and not sim.options.workloads:
+        if len(sim.voting_seats) == 1 and not sim.options.workloads:
             _probe_leases(sim, apart, machines, host)
     sim.world.after(LOOK_NS, _look, sim, apart, machines)
 
@@ -83,7 +83,7 @@ def _is_cut_off(sim: SimulatedCluster, apart: list[Host], machines: int) -> bool
 def _requests(sim: SimulatedCluster) -> Iterator[tuple[Op, list[Any]]]:
     """Yield a request of each kind that needs more than one seat."""
     options = sim.options
-    agrees = sim.facts.replicas > 1
+    agrees = len(sim.voting_seats) > 1
     for number in range(KEYS_COUNT):
         key = b"unvouched-%d-%d" % (sim.world.now, number)
         if options.r > 1:

@@ -7,7 +7,7 @@ several hosts, and one of its nodes starts.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection
 from dataclasses import dataclass
 from statistics import median_low
 from typing import Protocol
@@ -109,12 +109,12 @@ class ClockWatch:
         """Allow the nodes of a promoted standby what the clocks of its *source* allowed there."""
         self.allow(source._allowed_ns)
 
-    def is_too_far_ahead(self, steady_ns: int, hosts: int) -> bool:
+    def is_too_far_ahead(self, steady_ns: int, hosts: int, among: Collection[str] | None = None) -> bool:
         """Whether a steady time is further ahead than the clocks of most hosts have ever been.
 
-        *hosts* is their number as the node knows it.
+        *hosts* is their number as the node knows it. With a primary, only the clocks *among* its machines count.
         """
-        fastest: Sequence[int] = sorted(self._fastest.values(), reverse=True)
+        fastest = sorted((ns for name, ns in self._fastest.items() if among is None or name in among), reverse=True)
         if len(fastest) > hosts // 2:
             self.allow(fastest[hosts // 2])
         return steady_ns > self._allowed_ns + LEAD_SLACK_NS

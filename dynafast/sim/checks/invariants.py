@@ -95,7 +95,10 @@ def _check_second_region(sim: SimulatedCluster, history: KeyHistory, write: Writ
 
 
 def check_views(sim: SimulatedCluster) -> None:
-    """Check that all nodes see the same members and seats, and that N hosts of each region serve every partition."""
+    """Check that all nodes see the same members and seats, and that N hosts of each region serve every partition.
+
+    A primary that waits for further hosts does not count as converged, since the operator is still to add those.
+    """
     views = {}
     for host in sim.running:
         node = host.node

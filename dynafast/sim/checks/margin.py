@@ -86,16 +86,18 @@ class MarginWatch:
             self._fail_quorum(request, key, behind, f"a write with the receipt {receipt}", primaries)
 
     def _check_decision(self, request: Served, version: int) -> None:
-        """Check that every majority of the seats has synced the state of an atomic key that a response shows."""
+        """Check that every majority of the voting seats has synced the state of an atomic key that a response shows."""
         key = ATOMIC_PREFIX + request.fields[0]
         owners, object_key = self._ownership.owners(self._sim.partition(key)), stored_as(key)
+        voting = self._sim.voting_seats
         behind = [
             host
-            for host in owners.values()
-            if any(register_of(record).version < version for record in states(host, object_key) or ())
+            for seat, host in owners.items()
+            if seat in voting
+            and any(register_of(record).version < version for record in states(host, object_key) or ())
         ]
-        if 2 * len(behind) > self._sim.facts.replicas:
-            self._fail_quorum(request, key, behind, f"version {version}", self._sim.facts.replicas // 2 + 1)
+        if 2 * len(behind) > len(voting):
+            self._fail_quorum(request, key, behind, f"version {version}", len(voting) // 2 + 1)
 
     def _fail_quorum(self, request: Served, key: bytes, behind: list[Host], what: str, needed: int) -> None:
         sim, since_ns = self._sim, request.arrived_ns
@@ -153,7 +155,10 @@ class MarginWatch:
                     self._check_inherited(host, partition, legacy)
 
     def _note_removal(self, id: bytes) -> None:
-        """Expect whoever claims a removed node's seats to get all that the other seats have now."""
+        """Expect whoever claims a removed node's seats to get all that the other seats have now.
+
+        With a primary, the seats of the same region are enough, unless none of them is left.
+        """
         ownership = self._ownership
         if id in ownership.gone:
             return
@@ -162,7 +167,15 @@ class MarginWatch:
             owners = ownership.owners(partition)
             for seat in range(self._sim.facts.replicas):
                 if seat not in owners and not self._is_given(partition, seat):
-                    self._legacies[partition, seat] = [self._legacy(host, partition) for host in owners.values()]
+                    witnesses = self._beside(seat, owners) if self._sim.options.primary else []
+                    self._legacies[partition, seat] = [
+                        self._legacy(host, partition) for host in witnesses or owners.values()
+                    ]
+
+    def _beside(self, seat: int, owners: dict[int, Host]) -> list[Host]:
+        """Return the owners of the other seats of the same region."""
+        size = self._sim.options.replicas
+        return [host for other, host in owners.items() if other // size == seat // size]
 
     def _is_given(self, partition: int, seat: int) -> bool:
         """Whether a seat without an owner has a legacy already. A gift, for one, needs no more than its giver had."""

@@ -40,9 +40,9 @@ def own_entry(host: Host, *, synced: bool = False) -> bytes | None:
     return read(Family.META, ENTRY + host.id)
 
 
-def own_seats(host: Host, partition: int) -> int:
+def own_seats(host: Host, partition: int, *, synced: bool = False) -> int:
     """Return the seats of a partition that the stored entry of a machine's node lists, as bits."""
-    return _seat_bits(own_entry(host)).get(partition, 0)
+    return _seat_bits(own_entry(host, synced=synced)).get(partition, 0)
 
 
 @lru_cache(maxsize=1024)

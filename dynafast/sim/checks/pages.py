@@ -20,7 +20,13 @@ def seats_to_read(sim: SimulatedCluster) -> int:
 def regions_read(sim: SimulatedCluster, page: Served) -> range:
     """Return the numbers of the regions whose seats a page reads."""
     own = page.host.region
-    return range(own, own + 1) if page.op in LOCAL_PAGES else range(sim.facts.region_count)
+    return range(own, own + 1) if page.op in LOCAL_PAGES else voting_regions(sim)
+
+
+def voting_regions(sim: SimulatedCluster) -> range:
+    """Return the numbers of the regions whose seats vote."""
+    primary = sim.facts.primary_region
+    return range(sim.facts.region_count) if primary is None else range(primary, primary + 1)
 
 
 def _keys_read(sim: SimulatedCluster, page: Served, result: dict[str, Any]) -> tuple[bytes, bytes]:

@@ -71,7 +71,7 @@ class ProposalWatch:
 
 
 def _lacks_seat(request: Served) -> bool:
-    """Whether a node sees no seat at the leader of a PROPOSE. One removal could then take the leader's promise."""
+    """Whether a node sees no voting seat at the leader of a PROPOSE. One removal could then take its promise."""
     cluster, leader = request.host.node.cluster, request.end.far.owner.host
-    holders = cluster.view.holders[cluster.partition_of(stored_as(request.fields[0]))]
+    holders = cluster.voters.holders[cluster.partition_of(stored_as(request.fields[0]))]
     return leader.id not in [peer.id for peer in holders]

@@ -1,6 +1,7 @@
 """Checks two promises of a cluster with regions, for as long as a run lasts.
 
 ``lag-is-bound``: a region has every write that another one acknowledged longer ago than the lag that any node shows.
+With a primary, that includes the states of atomic keys.
 ``region-keeps-time``: an unverified node does not lose its downtime while it reaches most of its region's hosts,
 if those are at least two.
 """
@@ -12,6 +13,7 @@ from typing import Any, cast
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.errors import CorruptRecordError
 from dynafast.sim.checks.history import KeyHistory, ViolationError
+from dynafast.sim.checks.pushes import PushWatch
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.faults.budget import Budget
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -38,8 +40,9 @@ class _Missing:
 class RegionWatch:
     """Looks at all nodes twice a second."""
 
-    def __init__(self, sim: SimulatedCluster) -> None:
+    def __init__(self, sim: SimulatedCluster, pushes: PushWatch | None = None) -> None:
         self._sim = sim
+        self._pushes = pushes
         self._noted: Counter[bytes] = Counter()  # key -> how many of its writes have been noted
         self._missing: list[_Missing] = []
         self._lives: Counter[str] = Counter()  # machine -> how often it had started at the last look
@@ -49,9 +52,11 @@ class RegionWatch:
 
     def watch(self) -> None:
         """Check now and from now on, if the cluster has regions."""
-        if self._sim.facts.regions:
+        if self._sim.options.regions:
             awake = [host for host in self._sim.hosts if host.awake]
             self._check_lags(awake)
+            if self._pushes is not None:
+                self._check_atomic_lags(self._pushes, awake)
             self._check_clocks(awake)
             self._sim.world.after(LOOK_NS, self.watch)
 
@@ -66,19 +71,23 @@ class RegionWatch:
             if one.expiry is None:
                 one.expiry = self._record_expiry(one)
         for host in hosts if due else ():
-            rows = cast(list[dict[str, Any]], host.node.runner.component(RegionLag).metrics()["regions"])
+            rows = _rows(host)
             for one in due:
-                lag_s = rows[one.region]["lag_seconds"]
-                age_ns = host.running.read_ns - one.write.acked_ns
-                if lag_s is not None and age_ns > lag_s * SECOND + ROUNDING_NS and self._is_on_its_way(one):
-                    name = rows[one.region]["name"]
-                    detail = (
-                        f"{host.name} gives {name} a lag of {lag_s} s, but it lacks a write of {age_ns // MS} ms ago"
-                    )
+                detail = _exceeds_lag(host, rows, one.region, one.write.acked_ns)
+                if detail is not None and self._is_on_its_way(one):
                     raise ViolationError("lag-is-bound", detail, one.history)
 
+    def _check_atomic_lags(self, pushes: PushWatch, hosts: list[Host]) -> None:
+        due = [one for one in pushes.missing() if one.acked_ns > self._excused_ns]
+        for host in hosts if due else ():
+            rows = _rows(host)
+            for one in due:
+                detail = _exceeds_lag(host, rows, one.region, one.acked_ns)
+                if detail is not None and pushes.is_on_its_way(one):
+                    raise ViolationError("lag-is-bound", f"{detail}: version {one.version} of {one.key!r}")
+
     def _note_writes(self) -> None:
-        regions = range(self._sim.facts.region_count)
+        regions = range(self._sim.options.regions)
         for history in self._sim.histories:
             for write in history.writes[self._noted[history.key] :]:
                 self._missing += [_Missing(history, write, region) for region in regions if region != write.region]
@@ -140,12 +149,28 @@ class RegionWatch:
         true_ms = EPOCH_MS + host.running.read_ns // MS
         if host.running in self._verified or host.skew_ms < 0 or cluster.clock.steady_ms >= true_ms - REPORT_DELAY_MS:
             return False
+        if not cluster.facts.regions:
+            return False
         if host.node.coordinator.starting:  # it serves nothing yet. At a new address, that lasts for several seconds
             return False
         on_time = {other.id for other in self._sim.running if other.skew_ms >= 0}
         members = cluster.local_members()
         reached = {entry.host for entry in members if entry.id in on_time and cluster.peers[entry.id].usable}
         return len(reached) > 1 and 2 * len(reached) > len({entry.host for entry in members})
+
+
+def _rows(host: Host) -> list[dict[str, Any]]:
+    """Return what a node shows of the regions that it knows."""
+    return cast(list[dict[str, Any]], host.node.runner.component(RegionLag).metrics().get("regions", []))
+
+
+def _exceeds_lag(host: Host, rows: list[dict[str, Any]], region: int, acked_ns: int) -> str | None:
+    """Describe it if a write that a region lacks is older than the lag which a node shows for that region."""
+    lag_s = rows[region]["lag_seconds"] if region < len(rows) else None
+    age_ns = host.running.read_ns - acked_ns
+    if lag_s is None or age_ns <= lag_s * SECOND + ROUNDING_NS:
+        return None
+    return f"{host.name} gives {rows[region]['name']} a lag of {lag_s} s, but it lacks a write of {age_ns // MS} ms ago"
 
 
 def _covers(context: dict[int, int], write: Write) -> bool:

@@ -6,6 +6,7 @@ converged cluster. `ToleranceWatch` judges each of its joins too.
 
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
@@ -14,6 +15,7 @@ from dynafast.sim.faults.operators import ask, enter, told
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.traffic import ops_in
+from dynafast.sim.machines.world import SECOND
 
 INVARIANT = "region-reopens"
 SHARE = 0.2  # of the runs with regions and faults
@@ -32,7 +34,7 @@ def is_drawn(sim: SimulatedCluster) -> bool:
 
 
 def check_reopening(sim: SimulatedCluster, unrest: Unrest) -> None:
-    """Close the smallest region, and give it two new machines. No other check of a run can follow this."""
+    """Close the smallest region, and give it new machines. No other check of a run can follow this."""
     sizes = Counter(region for region, _ in sorted({(host.region, host.label) for host in sim.hosts}))
     region = min(sizes, key=sizes.__getitem__)
     for host in [host for host in sim.hosts if host.region == region]:
@@ -40,6 +42,9 @@ def check_reopening(sim: SimulatedCluster, unrest: Unrest) -> None:
         sim.wait(unrest, invariant=INVARIANT)
 
     zone = sim.facts.regions[region]
+    if zone == sim.facts.primary:
+        _reopen_primary(sim, zone, unrest)
+        return
     first = _join(sim, zone, unrest)
     sources: set[str] = set()
 
@@ -53,6 +58,29 @@ def check_reopening(sim: SimulatedCluster, unrest: Unrest) -> None:
     sim.network.watch_sent = None
     if remote := sources - {first.name}:
         raise ViolationError(INVARIANT, f"streams cross regions, from {' '.join(sorted(remote))}")
+
+
+def _reopen_primary(sim: SimulatedCluster, zone: str, unrest: Unrest) -> None:
+    """Check that the primary takes no seat before it has N hosts, and then all that vote."""
+    for _ in range(sim.options.replicas - 1):
+        host = sim.make_host(zone=zone)
+
+        # While a change is in progress, no other operator adds the hosts that the primary lacks.
+        sim.begin_change(host)
+        enter(sim, host, None, change=host)
+        sim.wait(partial(_is_outside, sim, host), invariant=INVARIANT)
+        sim.begin_change(host)
+        sim.world.run(sim.world.now + SECOND)
+        sim.end_change(host)
+        if any(host.node.cluster.view.own):
+            raise ViolationError(INVARIANT, f"{host.name} takes seats, although the primary has fewer than N hosts")
+    _join(sim, zone, unrest)
+    if voters := [host.name for host in sim.hosts if host.zone != zone and any(host.node.cluster.voters.own)]:
+        raise ViolationError(INVARIANT, f"the primary is open again, but {' '.join(voters)} still vote")
+
+
+def _is_outside(sim: SimulatedCluster, host: Host) -> str | None:
+    return None if host in sim.hosts else f"{host.name} is not let in"
 
 
 def _leave(sim: SimulatedCluster, host: Host) -> None:

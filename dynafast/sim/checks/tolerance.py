@@ -28,7 +28,7 @@ class ToleranceWatch:
 
     def watch(self) -> None:
         """Look at the seats again and again, for the rest of the run."""
-        if self._sim.facts.regions:
+        if self._sim.options.regions:
             self._look()
             self._sim.world.after(LOOK_NS, self.watch)
 
@@ -64,7 +64,7 @@ class ToleranceWatch:
         facts = self._sim.facts
         needs_all = facts.write_quorum == 1 or facts.local_replicas in (facts.read_quorum, facts.write_quorum)
         has_all = any(all(seats >> seat & 1 for seat in facts.seats_in(region)) for region, seats in seated)
-        return needs_all and has_all and kind == "atomic keys"
+        return needs_all and has_all and kind == "atomic keys" and not self._sim.options.primary
 
 
 def _is_settled(cluster: ClusterState, partition: int) -> bool:
@@ -77,11 +77,12 @@ def _is_settled(cluster: ClusterState, partition: int) -> bool:
 def survived(seated: Seated, facts: ClusterFacts) -> dict[str, int]:
     """Return how many failed hosts each kind of key survives; -1 if it does not work even with all of them."""
     votes = [(host, seats) for host, (_, seats) in enumerate(seated)]
-    quorums = facts.quorums
+    quorums, voting = facts.quorums, facts.voting
+    voters = [(host, seats & voting.scope) for host, seats in votes if seats & voting.scope]
     found = {
         "atomic keys": sum(
-            all(quorums.agrees(up, len(votes)) for up in combinations(votes, count))
-            for count in range(1, len(votes) + 1)
+            all(voting.agrees(up, len(voters)) for up in combinations(voters, count))
+            for count in range(1, len(voters) + 1)
         )
     }
     for region, name in enumerate(facts.regions):

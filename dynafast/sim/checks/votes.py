@@ -49,8 +49,8 @@ class VoteWatch:
     def _check_promised(self, host: Host, key: bytes, ballot: int) -> None:
         """Check that no state under a lower promise can be chosen any more."""
         promise = ballot - ballot % STATES_PER_PROMISE
-        count = sum(highest >= promise for highest in self._promises[key].values())
-        if 2 * count <= self._sim.facts.replicas:
+        count = sum(self._promises[key].get(seat, -1) >= promise for seat in self._sim.voting_seats)
+        if 2 * count <= len(self._sim.voting_seats):
             detail = f"{host.name} accepts a state of {key[8:]!r} whose ballot only {count} seats have promised"
             raise ViolationError("quorums-overlap", detail)
 

@@ -8,6 +8,7 @@ from dynafast.sim.checks.ownership import Ownership
 from dynafast.sim.checks.promises import PromiseWatch
 from dynafast.sim.checks.proposals import ProposalWatch
 from dynafast.sim.checks.protocol import ProtocolWatch
+from dynafast.sim.checks.pushes import PushWatch
 from dynafast.sim.checks.statements import StatementWatch
 from dynafast.sim.checks.witnesses import WitnessWatch
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -24,6 +25,7 @@ class Watches:
         self._margin = MarginWatch(sim, ownership)
         self._statements = StatementWatch(sim)
         self._horizon = HorizonWatch(ownership)
+        self.pushes = PushWatch(sim, ownership) if sim.options.primary else None
         self.listeners: list[TrafficListener] = [
             self._margin,
             PromiseWatch(),
@@ -35,10 +37,14 @@ class Watches:
             BallotWatch(),
             self._horizon,
         ]
+        if self.pushes is not None:
+            self.listeners.append(self.pushes)
 
     def changed(self, host: Host, family: Family, key: bytes, before: bytes | None, after: bytes | None) -> None:
         """Take an entry that the store of a machine has just written or deleted. Raises ViolationError."""
         self._margin.changed(host, family, key, before, after)
+        if self.pushes is not None:
+            self.pushes.changed(host, family, key, before, after)
         if family is not Family.OBJECTS:
             return
         if after is None:

@@ -14,7 +14,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_parts, partition_at
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import rests
 from dynafast.sim.checks.ownership import ENTRY, own_seats
-from dynafast.sim.checks.pages import PAGES, partitions_read, regions_read, seats_to_read
+from dynafast.sim.checks.pages import PAGES, partitions_read, regions_read, seats_to_read, voting_regions
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.traffic import Served
@@ -85,6 +85,8 @@ class WitnessWatch:
             return [ATOMIC_PREFIX + fields[0]]
         if op in (Op.RANGE, Op.SLOPPY_RANGE):
             return [self._partition_of_items(request)]
+        if op in (Op.APPLY, Op.APPLY_PAGE):
+            return _applied_keys(request)
         if op is Op.SETTLE:
             return [key[8:] for key in fields[0]]
         return range(self._sim.options.partitions) if op in PAGES else ()
@@ -148,7 +150,7 @@ class WitnessWatch:
         return witnesses
 
     def _expect_majority(self, request: Served, subject: Subject) -> None:
-        self._expect(request, subject, self._sim.facts.replicas // 2 + 1)
+        self._expect(request, subject, len(self._sim.voting_seats) // 2 + 1, self._sim.facts.primary_region)
 
     def _check_receipt(self, request: Served, response: list[Any]) -> None:
         key, options = request.fields[0], request.fields[-1] or {}
@@ -194,15 +196,19 @@ class WitnessWatch:
 
     def _check_applied(self, request: Served, response: list[Any]) -> None:
         """Check the first step of an APPLY, which must see every write that the second is to replace."""
-        writer, states = request.fields
-        keys = StatePage(states).keys() if request.op is Op.APPLY_PAGE else [state[0] for state in states]
-        for key, is_applied in zip(keys, response[2]["applied"], strict=True):
+        writer, _ = request.fields
+        for key, is_applied in zip(_applied_keys(request), response[2]["applied"], strict=True):
             if is_applied:
                 self._expect_majority(request, key)
             # A standby has only the writes of its mirror, which a majority has.
             if is_applied and writer[0] is None:
-                for region in range(self._sim.facts.region_count):
+                for region in voting_regions(self._sim):
                     self._expect(request, key, seats_to_read(self._sim), region)
+
+
+def _applied_keys(request: Served) -> list[bytes]:
+    states = request.fields[1]
+    return list(StatePage(states).keys()) if request.op is Op.APPLY_PAGE else [state[0] for state in states]
 
 
 def _fail(request: Served, subject: Subject, lack: str) -> None:

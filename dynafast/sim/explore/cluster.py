@@ -25,9 +25,10 @@ from dynafast.core.requests.home_handover import Tenure
 from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.explore.schedule import REPLICAS, Setup
+from dynafast.sim.explore.schedule import REPLICAS, Setup, Shape
 from dynafast.sim.explore.wires import Channel, Receiver, Wire
 from dynafast.sim.machines.disk import Disk, bare, record_of
+from dynafast.sim.machines.network import REGIONS
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
 
@@ -41,9 +42,12 @@ _placing = lru_cache(maxsize=8)(place)
 
 
 @cache
-def _founded(nodes: int, regions: int) -> tuple[list[Disk], int]:
+def _founded(shape: Shape) -> tuple[list[Disk], int]:
     """Return the disks of a new cluster with one partition, in preference order, and the time at which it stopped."""
-    scenario = ScenarioCluster(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, regions=regions)
+    primary = REGIONS[0] if shape.primary else None
+    scenario = ScenarioCluster(
+        nodes=shape.nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, regions=shape.regions, primary=primary
+    )
     scenario.begin()
     return [host.disk.copy() for host in scenario.holders(KEY) + scenario.others(KEY)], scenario.world.now
 
@@ -144,8 +148,8 @@ class Cluster:
         pausing: the clients whose calls pause, and until when.
     """
 
-    def __init__(self, nodes: int, regions: int = 0) -> None:
-        disks, stopped_ns = _founded(nodes, regions)
+    def __init__(self, shape: Shape) -> None:
+        disks, stopped_ns = _founded(shape)
         self.now_ns = (stopped_ns // SECOND + 1) * SECOND
         self.random = Random(0)  # noqa: S311 - must be repeatable, not secret
         self.busy: dict[str, Wire] = {}
@@ -155,7 +159,7 @@ class Cluster:
         self.machines = [Machine(self, disk.copy()) for disk in disks]
         self._links: dict[tuple[int, int], tuple[Connection, Channel]] = {}
         self._peers: dict[tuple[int, int], Peer] = {}
-        for one, other in permutations(range(nodes), 2):
+        for one, other in permutations(range(shape.nodes), 2):
             self._peers[one, other] = self.machines[one].node.cluster.peers[self.machines[other].id]
             self._dial(one, other)
         if not self.run_background(self._serves, START_NS):

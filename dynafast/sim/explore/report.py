@@ -51,6 +51,7 @@ def _failure(example: Example, faults: str, bugs: Collection[str]) -> dict[str, 
     else:
         words += ["--faults", faults, "--seed", str(example.seeds.start), "--count", str(len(example.seeds))]
         words += ["--regions", str(regions)] if (regions := example.schedule.setup.regions) else []
+        words += ["--primary"] if example.schedule.setup.primary else []
     return {"seed": example.seeds[-1], "detail": (small or example).finding.detail, "replay": command_line(*words)}
 
 

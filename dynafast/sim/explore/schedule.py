@@ -28,12 +28,21 @@ _EVENT = re.compile(
 )
 
 
+class Shape(NamedTuple):
+    """The numbers of nodes and of regions, and whether the first region is the primary."""
+
+    nodes: int
+    regions: int = 0
+    primary: bool = False
+
+
 class Setup(NamedTuple):
     """What is decided before the first step."""
 
     ids: int = 0  # the seed of write ids and actors, which break ties
     fallback: bool = False  # there is a fourth node, which is not a replica
     regions: int = 0  # each has three replicas, which are numbered after those of the one before; 0: there are none
+    primary: bool = False  # only the replicas of the first region vote
     item: bool = False
     atomic: bool = False
     past: bool = False  # the key was already deleted more often than it can remember
@@ -57,9 +66,9 @@ class Setup(NamedTuple):
         return REPLICAS * max(1, self.regions)
 
     @property
-    def shape(self) -> tuple[int, int]:
-        """The numbers of nodes and of regions. Trials with the same shape can share a cluster."""
-        return self.nodes, self.regions
+    def shape(self) -> Shape:
+        """Trials with the same shape can share a cluster."""
+        return Shape(self.nodes, self.regions, self.primary)
 
     def region_of(self, via: tuple[int, ...]) -> int:
         """Return the region of a client whose ring begins with these nodes."""
@@ -171,6 +180,8 @@ def _parse_setup(word: str) -> Setup:
     setup = Setup(**_parse_options(options, Setup._field_defaults))
     if setup.regions not in (0, 2, 3) or (setup.regions and setup.fallback):
         raise ValueError("regions must be 2 or 3, and excludes fallback")
+    if setup.primary and not setup.regions:
+        raise ValueError("primary needs regions")
     if setup.skew == Setup().skew:
         setup = setup._replace(skew=(0,) * max(setup.nodes, len(setup.skew)))
     if len(setup.skew) < setup.nodes:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from dynafast.sim.coverage import watching
 from dynafast.sim.explore.adversary import Adversary
 from dynafast.sim.explore.oracle import EXCEPTIONS, Finding
-from dynafast.sim.explore.schedule import Schedule
+from dynafast.sim.explore.schedule import Schedule, Shape
 from dynafast.sim.explore.shrink import shrink
 from dynafast.sim.explore.trial import Rig, Trial, replay
 from dynafast.sim.registry import injected
@@ -66,18 +66,25 @@ class Tally:
             self.examples[example.finding.name] = example
 
 
-def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collection[str] = (), regions: int = 0) -> Tally:
+def explore(
+    seeds: range,
+    faults: Collection[str] | None = None,
+    bugs: Collection[str] = (),
+    regions: int = 0,
+    *,
+    primary: bool = False,
+) -> Tally:
     """Run one batch of seeds."""
     tally, began_s = Tally(schedules=len(seeds)), time.process_time()
-    rigs: dict[tuple[int, int], Rig] = {}
+    rigs: dict[Shape, Rig] = {}
     reached: set[str] = set()
     with watching(reached), injected(bugs):
         for seed in seeds:
-            adversary = Adversary(seed, faults, regions)
+            adversary = Adversary(seed, faults, regions, primary=primary)
             shape = adversary.setup.shape
             # GC and the sweep would work through the keys of all earlier trials.
             shares_rig = {"gc", "ahead"}.isdisjoint(adversary.faults)
-            rig = rigs.pop(shape) if shares_rig and shape in rigs else Rig(*shape)
+            rig = rigs.pop(shape) if shares_rig and shape in rigs else Rig(shape)
             trial = Trial(rig, adversary.setup)
             try:
                 findings = trial.run(adversary.steps(trial))

@@ -26,6 +26,7 @@ from dynafast.sim.explore.schedule import (
     Begin,
     Schedule,
     Setup,
+    Shape,
     Step,
 )
 from dynafast.sim.explore.wires import discard
@@ -46,8 +47,8 @@ STALE_READS = 30  # more than a schedule has otherwise
 class Rig:
     """A cluster and its clients. Trials can follow each other on one rig, since each has a key of its own."""
 
-    def __init__(self, nodes: int, regions: int = 0) -> None:
-        self.cluster = Cluster(nodes, regions)
+    def __init__(self, shape: Shape) -> None:
+        self.cluster = Cluster(shape)
         self.keys = (b"key-%d" % number for number in count())
         self.past_writers = [self.cluster.connect("Y", node, discard) for node in range(REPLICAS)]
         for writer in self.past_writers:
@@ -324,4 +325,4 @@ class Trial:
 def replay(schedule: Schedule, bugs: Iterable[str] = (), log: Callable[[str], object] | None = None) -> list[Finding]:
     """Run a schedule on a new cluster, and return what the checks find."""
     with injected(bugs):
-        return Trial(Rig(*schedule.setup.shape), schedule.setup, log).run(schedule.steps)
+        return Trial(Rig(schedule.setup.shape), schedule.setup, log).run(schedule.steps)

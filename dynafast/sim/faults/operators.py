@@ -23,7 +23,8 @@ AGAIN_NS = SECOND
 RECONCILE_NS = 5 * SECOND
 HUNG_NS = 4 * SECOND  # how long `reweigh` holds up a link: less than the most patient clients wait
 MORE_NODES = 3  # so many nodes more than at the start may join
-FINAL = frozenset({"too-few-hosts", "would-lose", "unknown-node", "leaving"})  # refusals that end a removal
+# These refusals end a removal.
+FINAL = frozenset({"too-few-hosts", "would-lose", "would-fail-over", "unknown-node", "leaving"})
 _HELLO = frame([int(Op.HELLO), 0, {"version": 1, "role": "client"}])
 
 Done = Callable[[list[Any] | None], None]
@@ -38,7 +39,7 @@ class OperatorRequest(Owner):
         self._done: Done | None = done
         self._reader = FrameReader()
         self._message = frame([int(op), 1, *fields])
-        sim.has_accepted_loss |= op is Op.REMOVE and fields[1]
+        sim.has_accepted_loss |= op is Op.FAILOVER or (op is Op.REMOVE and fields[1])
         sim.network.connect(self, at.name, at.listening, self._connected)
         sim.world.after(RESPONSE_NS, self._end, None)
 
@@ -87,6 +88,18 @@ def may_be_done(outcome: str) -> bool:
     return outcome in ("ok", "silent") or meaning(outcome).unknown
 
 
+def remove_anyhow(sim: SimulatedCluster, at: Host, name: str, done: Done = nothing) -> None:
+    """Remove a dead node with accepted losses, and as a failover if the cluster says that it is one."""
+
+    def responded(response: list[Any] | None) -> None:
+        if told(response) == "would-fail-over":
+            OperatorRequest(sim, at, Op.FAILOVER, [name], done)
+        else:
+            done(response)
+
+    OperatorRequest(sim, at, Op.REMOVE, [name, True], responded)
+
+
 @fault("operators")
 def join(sim: SimulatedCluster, rng: Random) -> str:
     """Let a new node join."""
@@ -103,7 +116,7 @@ def leave(sim: SimulatedCluster, rng: Random) -> str:
     host, at = a_host(sim, rng), a_host(sim, rng)
     # Only `close_region` takes the last machine of a region, since it also brings the region's clients new ones.
     staying = [other for other in sim.hosts if other.region == host.region and other.counts and not other.may_leave]
-    assume(not sim.facts.regions or any(other is not host for other in staying))
+    assume(not sim.options.regions or any(other is not host for other in staying))
     assume(sim.begin_change(host))
     could_leave, host.may_leave = host.may_leave, True
     course = sim.world.random(f"leave/{host.name}/{sim.world.now}")
@@ -228,6 +241,8 @@ def reconcile_members(sim: SimulatedCluster, strangers: frozenset[str] = frozens
 
     A node may also have lost its power just after it was let in, and find that everybody who knew it was replaced
     meanwhile. Then it joins anew. *strangers* are the machines that nobody knew the last time.
+
+    A primary that was closed or lost gets further machines until it can take its seats back.
     """
     unknown: set[str] = set()
     up = sim.running
@@ -246,10 +261,13 @@ def reconcile_members(sim: SimulatedCluster, strangers: frozenset[str] = frozens
                 continue
             host = running.get(entry.id)
             if host is None:
-                OperatorRequest(sim, at, Op.REMOVE, [entry.id.hex(), True])
+                remove_anyhow(sim, at, entry.id.hex())
             else:
                 host.counts, host.doomed = True, False
                 sim.welcome(host)
+        if sim.primary_lacks_hosts() and not sim.procedures:
+            sim.begin_change(added := sim.make_host(zone=sim.facts.primary))
+            enter(sim, added, None, change=added)
     sim.world.after(RECONCILE_NS, reconcile_members, sim, frozenset(unknown))
 
 
@@ -274,8 +292,9 @@ def enter(sim: SimulatedCluster, host: Host, replaced: str | None, *, change: Ho
             sim.welcome(host)
             sim.end_change(change)
             return
-        if code == "would-lose" and sim.running:  # the budget has made sure that nothing is lost
-            OperatorRequest(sim, sim.running[0], Op.REMOVE, [replaced, True])
+        # The budget has made sure that nothing is lost.
+        if code in ("would-lose", "would-fail-over") and replaced and sim.running:
+            remove_anyhow(sim, sim.running[0], replaced)
         sim.world.after(AGAIN_NS, again)
 
     def again() -> None:

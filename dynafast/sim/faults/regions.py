@@ -13,7 +13,7 @@ from dynafast.sim.checks.writes import Write
 from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.clock_faults import STEPS_MS
 from dynafast.sim.faults.failures import a_host, a_while, block
-from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, may_be_done, told
+from dynafast.sim.faults.operators import AGAIN_NS, OperatorRequest, enter, may_be_done, remove_anyhow, told
 from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
@@ -212,7 +212,7 @@ def _remove(sim: SimulatedCluster, rng: Random, dead: list[Host], count: int) ->
             heir.swap_addresses(host)
             sim.heal_later(pause_ns + a_while(rng) // 8, partial(enter, sim, heir, None, change=host))
     elif sim.running:
-        OperatorRequest(sim, rng.choice(sim.running), Op.REMOVE, [dead[count].name, True], done)
+        remove_anyhow(sim, rng.choice(sim.running), dead[count].name, done)
     else:
         done(None)
 
@@ -234,7 +234,7 @@ def misdate_region(sim: SimulatedCluster, rng: Random) -> str:
     wrong, by_ms = rng.sample(inside, rng.randint(1, len(inside))), rng.choice(STEPS_MS)
     if "dynamodb" in sim.options.workloads:
         # Most clocks of the cluster would rightly expire items, which the gateway's checks expect to outlast the run.
-        del wrong[len(sim.hosts) // 2 :]
+        del wrong[len(inside if sim.facts.primary else sim.hosts) // 2 :]
     for host in wrong:
         host.set_clock(by_ms)
         sim.heal_later(APART_NS, partial(host.set_clock, 0))
@@ -262,24 +262,24 @@ def close_region(sim: SimulatedCluster, rng: Random) -> str:
     inside, _ = _a_region(sim, rng)
     assume(not sim.procedures and not sim.changing and not sim.faults["lose_region"])
     sim.procedures.append(procedure := _close_and_open(sim, rng, inside))
-    _advance(sim, procedure)
+    advance(sim, procedure)
     return str(inside[0].zone)
 
 
-def _advance(sim: SimulatedCluster, procedure: Iterator[int]) -> None:
+def advance(sim: SimulatedCluster, procedure: Iterator[int]) -> None:
     """Take the next step of a procedure, which yields for how many nanoseconds to pause."""
     pause_ns = next(procedure, None)
     if pause_ns is None:
         sim.procedures.remove(procedure)
     else:
-        sim.world.after(pause_ns if sim.faulty else STEP_NS, _advance, sim, procedure)
+        sim.world.after(pause_ns if sim.faulty else STEP_NS, advance, sim, procedure)
 
 
 def _close_and_open(sim: SimulatedCluster, rng: Random, hosts: list[Host]) -> Iterator[int]:
     """Let *hosts* leave, until the faults end. Then let new machines join at their addresses, which clients know."""
     for host in hosts:
         if sim.faulty:
-            yield from _let_leave(sim, rng, host)
+            yield from let_leave(sim, rng, host)
     for former in [host for host in hosts if host.ended == "left"]:
         yield a_while(rng) // 8
         while former.up:
@@ -291,7 +291,7 @@ def _close_and_open(sim: SimulatedCluster, rng: Random, hosts: list[Host]) -> It
             yield STEP_NS
 
 
-def _let_leave(sim: SimulatedCluster, rng: Random, host: Host) -> Iterator[int]:
+def let_leave(sim: SimulatedCluster, rng: Random, host: Host) -> Iterator[int]:
     """Ask until a machine has gone, or the cluster has too few hosts for that."""
     while host in sim.hosts:
         is_leaving = host.up and host.node.cluster.own.status in (Status.LEAVING, Status.LEFT)

@@ -11,7 +11,7 @@ from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Status, partition_at
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
-from dynafast.sim.checks.clocks import ClockWatch
+from dynafast.sim.checks.clocks import NEVER, ClockWatch
 from dynafast.sim.checks.history import KeyHistory, Kind, ViolationError
 from dynafast.sim.checks.losses import Cause, Loss, Restore
 from dynafast.sim.checks.seats import Row, SeatWatch
@@ -27,6 +27,7 @@ from dynafast.storage.interface import Family
 
 LIVENESS_NS = 120 * SECOND  # after the faults have ended, everything must converge within this time
 HEALTHY = frozenset({"ok", "conflict", "too-many-versions"})  # the outcomes that clients themselves can cause
+EARLY_ZONE = "rack"  # of the machines that a cluster has before it has regions
 BLINDLY = [Kind.BLIND, Kind.NEWEST, Kind.SESSION]
 
 
@@ -34,6 +35,8 @@ class SimulatedCluster:
     """A cluster of machines.
 
     Attributes:
+        facts: the latest that any node has had. The cluster may gain regions, but its voting seats stay the same.
+        open_regions: the names of those that new machines join, in turns.
         name: empty, unless it is a further cluster in the same world.
         hosts: the machines that belong to the cluster, or should.
         every_host: all machines of the run, those that have gone too.
@@ -61,11 +64,13 @@ class SimulatedCluster:
         self.facts = ClusterFacts(
             cluster=rng.randbytes(16),
             partitions=options.partitions,
-            replicas=options.replicas * max(1, options.regions),
+            replicas=options.replicas * max(1, len(options.first_regions)),
             read_quorum=options.r,
             write_quorum=options.w,
-            regions=REGIONS[: options.regions],
+            regions=options.first_regions,
+            primary=options.primary if options.first_regions else None,
         )
+        self.open_regions = sorted(options.first_regions or REGIONS[:1], key=lambda name: name != options.primary)
         kinds, items = world.random("kinds"), world.random("item keys")
         choices = BLINDLY if options.blind else list(Kind)
         if options.sessions:
@@ -77,7 +82,7 @@ class SimulatedCluster:
                 self.facts.cluster,
                 ordered=2 * options.w > options.replicas,
                 clocks=self.clocks,
-                region=number % self.facts.region_count,
+                region=number % max(1, options.regions),
             )
             for number in range(options.keys)
         ]
@@ -98,8 +103,10 @@ class SimulatedCluster:
         self.has_accepted_loss = False  # whether an operator has asked for a removal with --accept-loss
         self.corrupt_keys: set[bytes] = set()  # keys of records that were corrupted on some disk
         self.faulty = False  # whether faults may strike
-        self.is_lull = False  # whether clients and faults pause
+        self.awaits_gc = False  # whether clients and faults pause for that reason
+        self.is_calm = False  # whether faults pause, so that an operator gets on
         self.ops = 0
+        self.ops_allowed = NEVER  # clients pause once they have done so many
         self.outcomes: Counter[str] = Counter()
         self.unchecked: list[str] = []  # the histories on which the search for an order gave up
         self.excused: Counter[str] = Counter()  # how often the checkers have used each excuse
@@ -120,11 +127,34 @@ class SimulatedCluster:
         """The highest timestamp of any node. All must be up."""
         return max(host.node.coordinator.time for host in self.hosts)
 
+    @property
+    def voting_seats(self) -> range:
+        """The numbers of the seats that vote on atomic keys."""
+        primary = self.facts.primary_region
+        return range(self.facts.replicas) if primary is None else self.facts.seats_in(primary)
+
+    @property
+    def is_lull(self) -> bool:
+        """Whether clients pause."""
+        return self.awaits_gc or (self.ops >= self.ops_allowed and self.may_continue())
+
+    def count_hosts(self, region: str) -> int:
+        """Return how many hosts a region has."""
+        return len({host.label for host in self.hosts if self.facts.regions[host.region] == region})
+
+    def primary_lacks_hosts(self) -> bool:
+        """Whether the primary has some hosts, but too few to take back the voting seats that it has given away."""
+        facts = self.facts
+        if facts.primary is None or not 0 < self.count_hosts(facts.primary) < facts.local_replicas:
+            return False
+        others = [host for host in self.running if host.region != facts.primary_region]
+        return any(any(host.node.cluster.voters.own) for host in others)
+
     # ---- what faults use
 
     def may_strike(self) -> bool:
         """Whether another fault may begin now."""
-        return self.faulty and len(self._wounds) < self.options.most_faults and not self.is_lull
+        return self.faulty and len(self._wounds) < self.options.most_faults and not (self.awaits_gc or self.is_calm)
 
     def heal_later(self, delay_ns: int, undo: Callable[[], object]) -> None:
         """Call *undo*, which takes a fault back, after *delay_ns*, or earlier if all faults end before that."""
@@ -208,13 +238,14 @@ class SimulatedCluster:
         host.weight, host.on_ended = weight, self.host_ended
         host.on_stored, host.on_seats, host.on_giving_up = self._stored, self._see_seats, self._note_giving_up
         host.audit, host.traffic = self.audit, self.traffic
-        if regions := self.facts.regions:
+        if self.options.regions:
             machine, worker = divmod(len(self.every_host), self.options.workers)
-            host.zone = zone or regions[machine % len(regions)]
+            turn = self.open_regions[machine % len(self.open_regions)]
+            host.zone = zone or (turn if self.facts.regions else EARLY_ZONE)
             if worker and self.every_host[-1].zone == host.zone:
                 host.label = self.every_host[-1].label
             host.region = self.facts.region_of(host.zone)
-            self.network.locate(name, host.zone)
+            self.network.locate(name, (self.facts.regions or REGIONS)[host.region])
         else:
             self._locate(host, len(self.every_host))
         self.every_host.append(host)
@@ -267,6 +298,8 @@ class SimulatedCluster:
 
     def _see_seats(self, host: Host, partitions: Iterable[int]) -> None:
         """Show `seats` what a node now knows of some partitions, or that it is down."""
+        if host.up and host.counts and host.node.cluster.facts.regions != self.facts.regions:
+            self._see_facts(host)
         for partition in partitions:
             row = None
             if host.up:
@@ -275,6 +308,16 @@ class SimulatedCluster:
                 owners, targets = frozenset(peer.id for peer in holders), frozenset(cluster.targets(partition))
                 row = Row(len({peer.host for peer in cluster.local_view.holders[partition]}), owners, targets)
             self.seats.see(host.name, partition, row)
+
+    def _see_facts(self, host: Host) -> None:
+        """Follow a node that has gained a region. Raises ViolationError if another member has gained another."""
+        facts = host.node.cluster.facts
+        for other in self.running:
+            names = zip(facts.regions, other.node.cluster.facts.regions, strict=False)
+            if other.counts and any(one != two for one, two in names):
+                raise ViolationError("views-converge", f"{host.name} and {other.name} have added different regions")
+        if facts.region_count >= self.facts.region_count:
+            self.facts = facts
 
     def welcome(self, host: Host) -> None:
         """Note that a machine belongs to the cluster now."""

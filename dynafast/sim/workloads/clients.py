@@ -163,8 +163,10 @@ class Client(Program):
 
     ERRORS = ()
 
-    def __init__(self, sim: SimulatedCluster, name: str, keys: list[KeyHistory], habits: Habits) -> None:
-        super().__init__(sim, name, timeout_ms=habits.timeout_ms)
+    def __init__(
+        self, sim: SimulatedCluster, name: str, keys: list[KeyHistory], habits: Habits, region: int | None = None
+    ) -> None:
+        super().__init__(sim, name, timeout_ms=habits.timeout_ms, region=region)
         self._rng: Random = sim.world.random(f"client/{name}")
         self._wishes: Random = sim.world.random(f"wishes/{name}")
         self.beginning: Callable[..., Write | None] | None = None  # reports the write or touch that gets the next id

@@ -26,6 +26,7 @@ from dynafast.standby import Phase
 
 TIMEOUT_S = 10
 # The faults of the standby: those that the seed has drawn for the source, unless they destroy data or step clocks.
+WITHOUT_REGIONS: dict[str, Any] = {"regions": 0, "primary": None}
 GENTLE = {"reset", "delay", "clog", "mute", "drop_answers", "partition", "one_way", "kill", "power", "stop", "pause"}
 GENTLE |= {"slow", "skew", "slow_flush", "full", "join", "leave", "weight"}
 LIFE_NS = 4 * SECOND  # of a mirror's process, at most
@@ -39,7 +40,7 @@ def second_cluster(first: Simulation, name: str, **options: Any) -> Simulation:
     usual = replace(first.options, keys=0, clients=0, feed=None, workers=1, zones=1)
     usual = replace(usual, visitors=0, redis_users=0, counter_users=0, pipeline_users=0, client_distance_ms=0)
     usual.lease_users = 0
-    usual = replace(usual, single_faults=(), aims=(), repairs=True)
+    usual = replace(usual, single_faults=(), aims=(), repairs=True, added_regions=0, moves_votes=False)
     second = Simulation(replace(usual, **options), first.world, name)
     if first.traffic is not None:
         second.watch_margin()
@@ -54,7 +55,7 @@ def drawn_cluster(first: Simulation, name: str) -> Simulation:
     shape = {"nodes": rng.choice([3, 4]), "partitions": rng.choice([4, 16]), "replicas": 3, "r": 2, "w": 2}
     shape |= draw_quorums(rng, 3)
     if shape["replicas"] * first.options.regions > SEATS_MAX_COUNT:
-        shape["regions"] = 0
+        shape |= WITHOUT_REGIONS
     return second_cluster(first, name, weights=weights, **shape)
 
 
@@ -265,7 +266,7 @@ def outlive_loss(source: Simulation, target: Simulation, rng: Random, *, keeps_r
 
 def _outlive_disasters(first: Simulation, rng: Random) -> None:
     """Let a second source suffer what the checks of the first one's clients would not allow."""
-    shape = {"partitions": rng.choice([4, 8]), "replicas": 3, "r": 2, "w": 2, "regions": 0, "weights": {}}
+    shape = {"partitions": rng.choice([4, 8]), "replicas": 3, "r": 2, "w": 2, "weights": {}, **WITHOUT_REGIONS}
     source = second_cluster(first, "doomed", nodes=rng.choice([4, 5]), feed=AMPLE, **shape)
     target = second_cluster(first, "heir", nodes=1, **shape)
     source.converge()

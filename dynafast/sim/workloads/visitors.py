@@ -115,7 +115,7 @@ class Visitors:
                     raise ViolationError("logout-holds", f"the ended session {id} has {session.data!r}")
                 if has_returned or excuses.granted(excuses.for_expired_session(self._sim, saved_ns, min(TTLS_MS))):
                     continue
-                if id in visitor.ended and self._sim.options.regions:
+                if id in visitor.ended and self._sim.options.first_regions:
                     # The first load may only just have stored the marker.
                     session = server.call(_running(partial(Rules.load, id=id)))
                     check_marker(session, visitor.deadlines_ms.get(id, 0))
