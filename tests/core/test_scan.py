@@ -283,9 +283,9 @@ def test_bad_options_are_refused(options: object) -> None:
 
 def test_a_cursor_of_another_cluster_is_refused() -> None:
     ours, theirs = Cluster(1), Cluster(1, seed=2)
-    for number in range(600):
-        put(theirs.client(0), b"key-%d" % number, b"value")
-    cursor = theirs.client(0).ask(Op.SCAN, None)[2][CURSOR]
+    for number in range(3):
+        put(theirs.client(0), b"key-%d" % number, bytes(600_000))
+    cursor = theirs.client(0).ask(Op.SCAN, {"values": True})[2][CURSOR]
     assert cursor is not None
     answer = ours.client(0).ask(Op.SCAN, {CURSOR: cursor})
     assert answer[2:4] == [
