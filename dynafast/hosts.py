@@ -47,6 +47,12 @@ def silent_regions(members: Collection[Member]) -> list[str]:
     return sorted({member["region"] for member in members if "region" in member} - responding)
 
 
+def removal_flag(region: str, members: Iterable[Member]) -> str:
+    """Return the flag with which ``dynafast remove`` takes all hosts of a lost region."""
+    is_voting = any(member.get("region_votes") for member in members if member.get("region") == region)
+    return "--failover" if is_voting else "--accept-loss"
+
+
 def _natural(name: str) -> str:
     return re.sub(r"[0-9]+", lambda digits: digits[0].zfill(20), name)
 

@@ -161,8 +161,17 @@ def _received_text(progress: Mapping[str, Any]) -> str | None:
 
 def region_text(region: Mapping[str, Any]) -> str:
     """Return a sentence, without its full stop, about a row of ``regions`` in STATUS."""
+    subject = f"Region {region['name']}"
+    if region.get("primary"):
+        subject += ", the primary,"
     if not region["hosts"]:
-        return f"Region {region['name']} has no hosts yet"
-    hosts = f"{region['reached']} of {count_text(region['hosts'], 'host')} up"
-    lag = "" if region["lag_seconds"] is None else f", lag {region['lag_seconds']:,.1f} s"
-    return f"Region {region['name']} is {'ready' if region['ready'] else 'not ready'}: {hosts}{lag}"
+        return f"{subject} has no hosts{'' if region.get('primary') else ' yet'}"
+    facts = [f"{region['reached']} of {count_text(region['hosts'], 'host')} up"]
+    if region["lag_seconds"] is not None:
+        facts.append(f"lag {region['lag_seconds']:,.1f} s")
+    if region.get("votes") and not region["primary"]:
+        facts.append("and it has voting seats in place of the primary")
+    if needed := region.get("hosts_needed"):
+        until = f"it has {count_text(needed, 'host')}" if region["hosts"] < needed else "its seats have returned"
+        facts.append(f"and it serves nothing until {until}")
+    return f"{subject} is {'ready' if region['ready'] else 'not ready'}: {', '.join(facts)}"

@@ -44,6 +44,7 @@ USUAL_PORTS = Ports(
     "--nodes", metavar="N", type=click.IntRange(1, NODES_MAX), help="Number of nodes. Default: 3, or 3 per region."
 )
 @click.option("--regions", metavar="NAME,...", help="Spread the nodes over regions, such as eu,us.")
+@click.option("--primary", metavar="NAME", help="The one of the regions in which atomic keys vote. Default: all vote.")
 @click.option("--free-ports", is_flag=True, help="Use any free ports, so that several clusters can run at once.")
 @click.option("--redis-key-by-key", is_flag=True, help=OPTIONS["redis_key_by_key"].meaning)
 @click.pass_context
@@ -53,6 +54,7 @@ def dev(
     data: Path | None,
     nodes: int | None,
     regions: str | None,
+    primary: str | None,
     free_ports: bool,
     redis_key_by_key: bool,
 ) -> None:
@@ -65,14 +67,14 @@ def dev(
     The exit status is 4 if a server has failed and was not started again.
     """
     if ctx.invoked_subcommand is not None:
-        if data or nodes or regions or free_ports or redis_key_by_key:
+        if data or nodes or regions or primary or free_ports or redis_key_by_key:
             raise click.UsageError(f"these options start a cluster. {ctx.invoked_subcommand} finds one by --at")
         return
     began = time.monotonic()
     names = [] if regions is None else OPTIONS["regions"].parse("--regions", regions).split(",")
     options = ["--redis-key-by-key"] if redis_key_by_key else []
     data = data and Path(os.path.expanduser(data))
-    cluster = DevCluster(nodes, names, data, Ports() if free_ports else USUAL_PORTS, options)
+    cluster = DevCluster(nodes, names, data, Ports() if free_ports else USUAL_PORTS, options, primary)
     _interrupt_on_signals()
     with suppress(KeyboardInterrupt), cluster:
         for port in cluster.taken_ports:
@@ -94,7 +96,10 @@ def _interrupt_on_signals() -> None:
 def _describe(cluster: DevCluster, *, is_kept: bool) -> None:
     """Print the addresses, and what to try."""
     first = cluster.nodes[0]
-    rows = [(node.name, f"{node.address}  {cluster.region_of(node) or ''}") for node in cluster.nodes]
+    rows = []
+    for node in cluster.nodes:
+        role = " (primary)" if cluster.is_in_primary(node) else ""
+        rows.append((node.name, f"{node.address}  {cluster.region_of(node) or ''}{role}"))
     dashboard = cluster.dashboard
     gateway = cluster.gateway
     rows += [

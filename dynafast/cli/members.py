@@ -55,13 +55,13 @@ def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, 
     """
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
-        answer = _request(client.cancel_leave if cancel else client.leave, client, name, timeout)
-        nodes = answer.get("nodes", [name])
+        result = _request(client.cancel_leave if cancel else client.leave, client, name, timeout)
+        nodes = result.get("nodes", [name])
         if wait and cancel:
             _await(partial(_is_back, client, at, nodes), client, at, timeout)
         elif wait:
             _await(partial(_has_left, client, nodes, time.monotonic()), client, at, timeout)
-    _show("cancel leave" if cancel else "leave", name, answer, done=wait, as_json=as_json)
+    _show("cancel leave" if cancel else "leave", name, result, done=wait, as_json=as_json)
 
 
 def _has_left(client: Client, nodes: list[str], accepted_s: float) -> bool:
@@ -90,31 +90,45 @@ def _are_up(found: list[dict[str, Any]]) -> bool:
 @click.command()
 @_name
 @click.option("--accept-loss", is_flag=True, help="Remove NAME even if it may have the only copy of records.")
+@click.option("--failover", is_flag=True, help="Remove NAME even if it is the last voter of a lost primary region.")
 @_wait_option
 @json_option
 @node_options(timeout_s=CHANGE_S)
-def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
+def remove(
+    *, name: str, accept_loss: bool, failover: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float
+) -> None:
     """Remove the dead node or host NAME permanently.
 
     Other nodes take over what it served, and it can never come back. The cluster refuses the change while the node
     responds: use `leave` instead. It also refuses while the node may have the only copy of records, for example because
     others have not yet taken over everything from a node that was removed before. NAME may be the node's id, as
     `status` shows it.
+
+    If the primary region is lost, remove each of its hosts with --failover, which includes --accept-loss. Atomic keys
+    then continue from the copies in another region, and lose the changes within its lag. For the last host, the command
+    waits until they work again, and repairs DynamoDB tables. If it is interrupted, run it again.
     """
 
     def is_done() -> bool:
-        is_gone = not _present(first_response(at, client.status), answer.get("nodes", [name]))
+        is_gone = not _present(first_response(at, client.status), result.get("nodes", [name]))
         return is_gone and _is_settled(first_response(at, client.check))
 
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
-        # A retry would not list the partitions that the first attempt has lost.
-        answer = (
-            client.remove(name, accept_loss=True) if accept_loss else _request(client.remove, client, name, timeout)
-        )
+        if failover:
+            from dynafast.cli.failover import run_failover  # here: it takes long to load
+
+            result = run_failover(client, name, timeout, as_json=as_json)
+            # No seat moves while further hosts are silent.
+            wait = wait and not result["remaining"]
+        elif accept_loss:
+            # A retry would not list the partitions that the first attempt has lost.
+            result = client.remove(name, accept_loss=True)
+        else:
+            result = _request(client.remove, client, name, timeout)
         if wait:
             _await(is_done, client, at, timeout)
-    _show("remove", name, answer, done=wait, as_json=as_json)
+    _show("remove", name, result, done=wait, as_json=as_json)
 
 
 @click.command()
@@ -131,16 +145,16 @@ def weight(*, name: str, share: int, wait: bool, as_json: bool, at: tuple[str, .
     """
 
     def is_done() -> bool:
-        found = _present(first_response(at, client.status), answer.get("nodes", [name]))
+        found = _present(first_response(at, client.status), result.get("nodes", [name]))
         weights = {member["weight"] for member in found}
         return weights == {share} and _is_settled(first_response(at, client.check))
 
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
-        answer = _request(partial(client.weight, weight=share), client, name, timeout)
+        result = _request(partial(client.weight, weight=share), client, name, timeout)
         if wait:
             _await(is_done, client, at, timeout)
-    _show("weight", name, answer, done=wait, as_json=as_json)
+    _show("weight", name, result, done=wait, as_json=as_json)
 
 
 @click.group(cls=CommandGroup)
@@ -257,7 +271,7 @@ def _streams(client: Client) -> Iterator[str]:
     with suppress(DynafastError):
         members = client.status()["members"]
     for member in members:
-        with suppress(DynafastError):  # the findings of `check` name a node that does not answer
+        with suppress(DynafastError):  # the findings of `check` name a node that does not respond
             if member["alive"] and (progress := streaming_text(client.status(at=member["address"]))):
                 yield f"streaming to {member['name']}: {progress}"
 
@@ -305,15 +319,15 @@ def _findings(check: dict[str, Any]) -> Iterator[str]:
         yield f"hints waiting for delivery: {check['hints']}"
 
 
-def _show(change: str, name: str, answer: dict[str, Any], *, done: bool, as_json: bool) -> None:
+def _show(change: str, name: str, result: dict[str, Any], *, done: bool, as_json: bool) -> None:
     if as_json:
-        print_json({"change": change, "name": name, "done": done, **answer})
+        print_json({"change": change, "name": name, "done": done, **result})
         return
     click.echo(f"{change} {name}: {'done' if done else 'accepted'}")
-    if "nodes" in answer:
-        print_text(f"nodes: {cell(answer['nodes'])}")
-    if answer.get("lost"):
-        print_text(f"lost partitions: {cell(answer['lost'])}")
+    if "nodes" in result:
+        print_text(f"nodes: {cell(result['nodes'])}")
+    if result.get("lost"):
+        print_text(f"lost partitions: {cell(result['lost'])}")
 
 
 def _show_plan(at: tuple[str, ...], timeout: float, *, as_json: bool, **wish: Any) -> None:

@@ -6,6 +6,8 @@ so the copy would have the older value, even of a key that has been deleted. The
 Some cannot be waited for, since their holder or their target is down. But each write is on W hosts. So if fewer hosts
 are `Absent`, at least one replica has it by now, and the copy asks so many replicas that it meets this one.
 
+With a primary region, only the region that has the voting seats counts here. Module `lag` covers the others.
+
 May not: touch a socket, a clock or a random source; wait.
 """
 
@@ -112,7 +114,7 @@ def _backlog(owed: dict[str, Counter[str]], *, local: bool) -> Job[Backlog]:
     """
     ring = yield from of_source(partial(Call.ring, key=None, at=None))
     members = {node["name"]: node for node in all_nodes(ring)}
-    asked = ring["nodes"] if local else all_nodes(ring)
+    asked = ring["nodes"] if local else [node for node in all_nodes(ring) if node.get("region_votes", True)]
     responses = yield from _hints_of_all(asked)
     down = {node["name"] for node in asked if not node["alive"] and responses[node["name"]] is None}
     hints: Counter[str] = Counter()

@@ -8,7 +8,8 @@ from collections import deque
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from math import inf
+from typing import Any, NamedTuple, TypeVar
 
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
@@ -22,6 +23,7 @@ from dynafast.client.feed import Change, PackedPage
 from dynafast.client.feed.consumer import Consumer, is_within_scan, obstacle_of
 from dynafast.client.feed.requests import losses_in
 from dynafast.client.feed.scan import Absent
+from dynafast.copies import lag
 from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, sleep, target_core
 from dynafast.copies.lanes import write_with_bases
@@ -69,6 +71,7 @@ class _Changes:
         time, read_at: the source's time and the monotonic one, after the last read.
         part: how much of a full copy has been read.
         reads_all_logs: until it has caught up, a new consumer waits briefly for all logs, and not only for a quorum.
+        has_regions: whether the source had regions at the last read. It may gain them at any time.
     """
 
     retried: Callable[[Callable[[], Job[Any]]], Job[Any]]
@@ -82,6 +85,7 @@ class _Changes:
     read_at: float = 0.0
     part: float = 0.0
     reads_all_logs: bool = False
+    has_regions: bool = False
     _is_scanning: bool = False
     _absent: Absent | None = None
     _consumer: Consumer | None = None
@@ -155,6 +159,7 @@ class _Changes:
 
         # The scan gets a consumer of its own, so that it waits for the hints of all writes before the first cursor.
         self._consumer = consumer if self.cursor else None
+        self.has_regions = call._core.region is not None
         return pages, call._core.time
 
 
@@ -174,6 +179,7 @@ class Mirror:
     """
 
     _changes: _Changes
+    _source: "_Source"
 
     def __init__(
         self,
@@ -194,6 +200,7 @@ class Mirror:
         self._saved_time = 0  # the standby's time at `_saved_at`
         self._horizon = 0  # of the last checkpoint
         self._gaps = 0  # since it last caught up
+        self._arrived_until = self._looked_at = -inf  # see `lag.Arrived`; when the source was asked for that
 
     def run(self) -> Job[int]:
         """Mirror until an error that only an operator can mend, such as a promotion; with *once*, until caught up."""
@@ -217,8 +224,13 @@ class Mirror:
             self._role.cursor,
             self._once,
         )
-        marked_at = yield from now()  # catching up vouches for all writes before this moment
+        started_at = yield from now()
+        shortfall = yield from self._await_regions(started_at)
+
+        # Catching up vouches for all writes before this moment.
+        marked_at = self._without_lag(started_at)
         while True:
+            yield from self._watch_regions()
             meter = Meter(
                 "full copy", None if self._role.complete else self._progress, rate=self._rate, part=lambda: changes.part
             )
@@ -231,13 +243,16 @@ class Mirror:
                 yield from self._start_over(error)
                 changes.cursor, changes.part = b"", 0.0
                 continue
-            was_complete, vouched_at, marked_at = self._role.complete, marked_at, changes.read_at
-            self._caught_up(vouched_at)
+            was_complete = self._role.complete
+            self._caught_up(marked_at, is_late=marked_at < started_at)
+            marked_at = self._without_lag(changes.read_at)
             if meter.progress is not None:
                 meter.progress(Progress(meter.step, meter.keys, 1.0))
-            if self._once or not was_complete or (yield from now()) >= self._saved_at + CHECKPOINT_S:
+            if self._once or self._role.complete != was_complete or (yield from now()) >= self._saved_at + CHECKPOINT_S:
                 yield from self._checkpoint()
             if self._once:
+                if shortfall is not None:
+                    raise IncompleteError(f"the standby has not caught up: {shortfall}. Run this again", self.count)
                 if not self._role.swept:
                     raise IncompleteError(_NOT_SWEPT, self.count)
                 return
@@ -245,11 +260,38 @@ class Mirror:
     def _catch_up(self, meter: Meter) -> Job[None]:
         return copy(self._changes, self, meter, writers=1, retry=operator.call)  # `_retried` does that
 
+    # ---- a source with a primary region
+
+    def _may_lag(self) -> bool:
+        """Whether the source's feed may lack acknowledged writes. A cluster that gains regions gets a primary."""
+        return "primary" in self._source.cluster or (self._changes.has_regions and "region" not in self._source.cluster)
+
+    def _await_regions(self, started_at: float) -> Job[lag.Shortfall | None]:
+        """Wait for the writes that other regions acknowledged before the start. Return what may still be missing."""
+        self._arrived_until = started_at
+        if not self._may_lag():
+            return None
+        arrived = yield from self._retried("source", partial(lag.await_arrival, started_at, self._timeout_s))
+        self._arrived_until = arrived.until
+        return lag.shortfall_of(arrived, started_at)
+
+    def _watch_regions(self) -> Job[None]:
+        """Learn the source's lag, once for each checkpoint. Only the polls that are sent later can vouch for it."""
+        if self._may_lag() and not self._once and (yield from now()) >= self._looked_at + CHECKPOINT_S:
+            arrived = yield from self._retried("source", lag.look)
+            self._arrived_until = max(self._arrived_until, arrived.until)
+            self._looked_at = yield from now()
+
+    def _without_lag(self, moment: float) -> float:
+        """Return the moment before which all writes were in the source's feed at *moment*."""
+        return min(moment, self._arrived_until) if self._may_lag() else moment
+
     # ---- the start
 
     def _attach(self) -> Job[None]:
         """Check both clusters, and become the standby's only writer."""
-        source, is_demoted = yield from self._of_source(_checked_source)
+        self._source = yield from self._of_source(_checked_source)
+        source = self._source.id
         losses = yield from self._of_source(_losses)
         role, target = yield from self._of_target(_role_and_id)
         if source == target:
@@ -263,7 +305,7 @@ class Mirror:
             raise RefusedError(message, code="conflict")
         if not role.source:
             if not (yield from _is_empty(self._of_target)):
-                yield from self._check_direction(is_demoted=is_demoted)
+                yield from self._check_direction(is_demoted=self._source.is_demoted)
                 if not role.term:
                     raise RefusedError(_NOT_EMPTY, code="conflict")
             if not role.term:
@@ -345,12 +387,18 @@ class Mirror:
             )
             self.count += len(page)
 
-    def _caught_up(self, vouched_at: float) -> None:
-        """Finish a full copy, and note that the standby has all writes from before a moment."""
+    def _caught_up(self, vouched_at: float, *, is_late: bool) -> None:
+        """Finish a full copy, and note that the standby has all writes from before a moment.
+
+        That moment *is_late* if it precedes the mirror's start, since a region of the source lags. A complete standby
+        claims all writes up to its ``synced``, which begins at its demotion. So a full copy stays open until then.
+        """
+        self._gaps = 0
+        synced = 0 if vouched_at == -inf else self._saved_time + from_ms(int((vouched_at - self._saved_at) * 1000))
+        if is_late and synced < self._role.synced:
+            return
         if not self._role.complete:
             self._notify("the full copy is complete")
-        self._gaps = 0
-        synced = self._saved_time + from_ms(int((vouched_at - self._saved_at) * 1000))
         self._role = self._role._replace(complete=True, synced=max(self._role.synced, synced))
 
     def _checkpoint(self) -> Job[None]:
@@ -499,8 +547,16 @@ def _time(call: Call) -> Generator[Step, Any, int]:
         return int(str(error.details["time"]))
 
 
-def _checked_source(call: Call) -> Generator[Step, Any, tuple[bytes, bool]]:
-    """Return the source's id, and whether it is demoted. One with a source of its own is refused: no cycles."""
+class _Source(NamedTuple):
+    """What the source's status says when a mirror attaches. *cluster* is its field of that name."""
+
+    id: bytes
+    is_demoted: bool
+    cluster: dict[str, Any]
+
+
+def _checked_source(call: Call) -> Generator[Step, Any, _Source]:
+    """Describe the source. One with a source of its own is refused: no cycles."""
     status = yield from call.status()
     standby = status.get("standby") or {}
     if upstream := standby.get("source"):
@@ -514,7 +570,7 @@ def _checked_source(call: Call) -> Generator[Step, Any, tuple[bytes, bool]]:
     if "feed" not in status:
         raise RefusedError("the source keeps no change log: start all its nodes with --feed 24h", code="no-feed")
     yield from _time(call)
-    return bytes.fromhex(status["cluster"]["id"]), bool(standby)
+    return _Source(bytes.fromhex(status["cluster"]["id"]), bool(standby), status["cluster"])
 
 
 def _losses(call: Call) -> Generator[Step, Any, int]:

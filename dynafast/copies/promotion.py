@@ -27,7 +27,7 @@ def promote(meter: Meter, lost: Callable[[str], object], *, accept_loss: bool) -
     if role.phase == Phase.PRIMARY:
         return role, now
     if role.horizon and (yield from of_target(partial(definitions, prefix=b""))):  # without one, no mirror has written
-        failures = yield from _repair_tables(role, meter, lost)
+        failures = yield from repair(meter, lost, role)
         for table, cause in failures.items():
             lost(f"table {table} could not be repaired: {cause}")
         if failures and not accept_loss:
@@ -40,12 +40,16 @@ def promote(meter: Meter, lost: Callable[[str], object], *, accept_loss: bool) -
     return role, now
 
 
-def _repair_tables(role: ClusterRole, meter: Meter, lost: Callable[[str], object]) -> Job[dict[str, str]]:
-    """Make half-copied tables whole, while no gateway can write. Return those that failed, each with the cause."""
+def repair(meter: Meter, lost: Callable[[str], object], role: ClusterRole | None = None) -> Job[dict[str, str]]:
+    """Make half-copied tables whole. Return those that failed, each with the cause.
+
+    *role* is that of a standby which is being promoted. No gateway can write to it meanwhile.
+    """
     from dynafast.dynamodb.repair import repair_tables  # here: it needs an extra
 
     def attempt() -> Job[dict[str, str]]:
-        yield from of_target(partial(Call.admit, role=role))
+        if role is not None:
+            yield from of_target(partial(Call.admit, role=role))
         return (yield from perform(repair_tables((yield from new_context()), meter.add, lost)))
 
     for _ in range(REPAIR_TRIES - 1):

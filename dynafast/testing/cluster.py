@@ -44,6 +44,7 @@ class Cluster:
         network_faults: whether `split` and `delay` work. The nodes then reach each other through a relay process, which
             needs no root, but slows them down.
         regions: the names of two or three regions, which the nodes join in turns. N, R and W then apply to each.
+        primary: the one of them in which atomic keys vote, and which gets the first node; None: all regions vote.
 
     Attributes:
         nodes: the present nodes, a list of `Node`.
@@ -68,6 +69,7 @@ class Cluster:
         keys: bool = False,
         network_faults: bool = False,
         regions: Sequence[str] = (),
+        primary: str | None = None,
     ) -> None:
         self.nodes: list[Node] = []
         self.start_timeout_s = start_timeout_s
@@ -80,9 +82,13 @@ class Cluster:
         for name, value in (("--r", r), ("--w", w)):
             if value is not None:
                 self._creation += [name, str(value)]
-        self._regions = regions.split(",") if isinstance(regions, str) else list(regions)
-        self._creation += ["--regions", ",".join(self._regions)] if regions else []
-        self._zones: dict[str, str] = {}  # of the nodes, by name; only with regions
+        names = regions.split(",") if isinstance(regions, str) else list(regions)
+        self._creation += ["--regions", ",".join(names)] if names else []
+        self._creation += [] if primary is None else ["--primary", primary]
+        # New nodes take turns among these. The primary comes first, since it serves from its first host only then.
+        self._turns = sorted(names, key=lambda name: name != primary)
+        self._regions = list(self._turns)  # with those that were added later
+        self._zones: dict[str, str] = {}  # of the nodes that were given one, by name
         self._kept = folder
         self._folder: Path | None = None
         self._keys = keys
@@ -120,8 +126,24 @@ class Cluster:
     def region(self, name: str) -> list[Node]:
         """Return the nodes of a region, as `client`, `split` and `delay` take them."""
         if name not in self._regions:
+            self._learn_regions()
+        if name not in self._regions:
             raise ClusterError(f"the cluster has no region {name!r}: create it with regions=[...]")
-        return [node for node in self.nodes if self._zones[node.name].startswith(name)]
+        return [node for node in self.nodes if self._region_of(node) == name]
+
+    def _region_of(self, node: Node) -> str | None:
+        """Return the region of a node. One that is older than the regions belongs to the first."""
+        zone = self._zones.get(node.name, "")
+        return next((name for name in self._regions if zone.startswith(name)), next(iter(self._regions), None))
+
+    def _learn_regions(self) -> None:
+        """Ask a running node for the regions that were added since the start."""
+        if addresses := [node.address for node in self.nodes if node.address and node.running]:
+            with self._client_of(addresses) as client:
+                self._note_regions(client.status())
+
+    def _note_regions(self, status: dict[str, Any]) -> None:
+        self._regions += [row["name"] for row in status.get("regions", ()) if row["name"] not in self._regions]
 
     def client(
         self,
@@ -138,7 +160,7 @@ class Cluster:
 
         With *side*, a node or a list of nodes, the client runs beside the first of them: each `split` and `delay`
         applies to it as to that node. Otherwise it reaches every node directly. With regions, the client belongs to
-        the region of *side*, or else to the first.
+        the region of *side*, or else to that of the first node.
         """
         return self._client_on(side, Client, timeout=timeout, resolver=resolver, token=token, **defaults)
 
@@ -356,6 +378,7 @@ class Cluster:
                 ring = client.ring(at=node.address)
             except DynafastError as error:
                 return f"{node.name}: {error}"
+            self._note_regions(status)
             up = {member["name"] for member in status["members"] if member["status"] == "up" and member["alive"]}
             if not names <= up:
                 return f"{node.name} does not see {', '.join(sorted(names - up))} up"
@@ -403,8 +426,7 @@ class Cluster:
             self.nodes.remove(self._dead(replace))
             name, folder = replace, f"{replace}-{self._count}"
             options = [*options, "--replace", replace]
-        if self._regions:
-            options = self._with_zone(name, options)
+        options = self._with_zone(name, options)
         if self._keys:
             options = [*options, *self.keys_of(name)]
         seeds = [part for node in self.nodes if node.address for part in ("--join", node.address)]
@@ -420,7 +442,9 @@ class Cluster:
         if "--zone" in options[:-1]:
             self._zones[name] = options[options.index("--zone") + 1]
             return list(options)
-        return [*options, "--zone", self._zones.setdefault(name, self._regions[(self._count - 1) % len(self._regions)])]
+        if not self._turns:
+            return list(options)
+        return [*options, "--zone", self._zones.setdefault(name, self._turns[(self._count - 1) % len(self._turns)])]
 
     def _dead(self, name: str) -> Node:
         """Return the node of that name. Raises `ClusterError` if there is none or it runs."""
@@ -445,6 +469,7 @@ class Cluster:
             if self._reaper is not None:
                 self._reaper.dismiss()
         self.nodes, self._started, self._count, self._folder, self._reaper = [], [], 0, None, None
+        self._regions = list(self._turns)
 
 
 def _owners(ring: dict[str, Any]) -> list[str | None]:

@@ -46,11 +46,13 @@ class Shape(NamedTuple):
         nodes: how many have been given a name.
         regions: their names.
         ports: those of the nodes that have joined so far; 0 for one that has left or was removed.
+        primary: the region in which atomic keys vote; None: all do.
     """
 
     nodes: int
     regions: list[str]
     ports: list[int]
+    primary: str | None = None
 
 
 class Dashboard(Server):
@@ -72,6 +74,7 @@ class DevCluster(Cluster):
         data: a directory that keeps the cluster from one run to the next; None: a temporary one.
         ports: where the servers listen.
         options: further flags for every node.
+        primary: the region in which atomic keys vote; None: as in *data*, or else all regions vote.
 
     Attributes:
         dashboard, gateway: these servers; None if their packages are not installed.
@@ -84,11 +87,17 @@ class DevCluster(Cluster):
     """
 
     def __init__(
-        self, nodes: int | None, regions: Sequence[str], data: Path | None, ports: Ports, options: Sequence[str] = ()
+        self,
+        nodes: int | None,
+        regions: Sequence[str],
+        data: Path | None,
+        ports: Ports,
+        options: Sequence[str] = (),
+        primary: str | None = None,
     ) -> None:
-        self._shape = _choose_shape(nodes, list(regions), data)
+        self._shape = shape = _choose_shape(nodes, list(regions), primary, data)
         options = ["--feed", FEED, "--if-removed", "halt", *options]
-        super().__init__(self._shape.nodes, regions=self._shape.regions, options=options, folder=data)
+        super().__init__(shape.nodes, regions=shape.regions, primary=shape.primary, options=options, folder=data)
         self.dashboard: Dashboard | None = None
         self.gateway: Gateway | None = None
         self.taken_ports: list[int] = []
@@ -120,7 +129,12 @@ class DevCluster(Cluster):
 
     def region_of(self, node: Node) -> str | None:
         """Return the region of a node; None in a cluster without regions."""
-        return self._zones.get(node.name)
+        return self._region_of(node)
+
+    def is_in_primary(self, node: Node) -> bool:
+        """Whether a node is in the primary region. If regions were added later, that is the first."""
+        primary = self._shape.primary if self._shape.regions else next(iter(self._regions), None)
+        return primary is not None and self.region_of(node) == primary
 
     def named(self, name: str) -> list[Node]:
         """Return the node with this name, or those of this region. Raises ConfigError if there are none."""
@@ -288,21 +302,27 @@ def _index(node: Node) -> int:
 def _save_shape(data: Path, shape: Shape) -> None:
     unfinished = data / f"{SHAPE_FILE}.new"
     with open(unfinished, "w", opener=private) as file:
-        file.write(json.dumps(shape._asdict()) + "\n")
+        fields = {name: value for name, value in shape._asdict().items() if value is not None}
+        file.write(json.dumps(fields) + "\n")
     unfinished.replace(data / SHAPE_FILE)
 
 
-def _choose_shape(nodes: int | None, regions: list[str], data: Path | None) -> Shape:
+def _choose_shape(nodes: int | None, regions: list[str], primary: str | None, data: Path | None) -> Shape:
     """Return the shape of the cluster that exists, or else the one that was asked for."""
     saved = None if data is None else _saved_shape(data)
     if saved is None:
-        shape = Shape(nodes or NODES_PER_REGION * max(1, len(regions)), regions, [])
+        shape = Shape(nodes or NODES_PER_REGION * max(1, len(regions)), regions, [], primary)
+        if primary not in (None, *regions):
+            raise ConfigError(f"--primary must be one of the regions, as in --regions {primary},NAME")
         if shape.nodes < len(regions):
             raise ConfigError(f"each region needs a node: pass --nodes {len(regions)} or more")
         return shape
     if regions and regions != saved.regions:
         has = f"the regions {','.join(saved.regions)}" if saved.regions else "no regions"
         raise ConfigError(f"the cluster in {data} has {has}: leave out --regions, or choose another directory")
+    if primary not in (None, saved.primary):
+        has = f"the primary {saved.primary}" if saved.primary else "no primary"
+        raise ConfigError(f"the cluster in {data} began with {has}: leave out --primary, or choose another directory")
     return saved
 
 

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dynafast.address import host_of, is_loopback
 from dynafast.advice import Blank, command_line
 from dynafast.client.secure import SCHEME
-from dynafast.hosts import Member, by_host, silent_regions, worker_index
+from dynafast.hosts import Member, by_host, removal_flag, silent_regions, worker_index
 from dynafast.protocol import Status
 
 
@@ -26,9 +26,10 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
     """
     silent = silent_regions(members)
     for region in silent:
+        removal = _removal(Blank("<HOST>"), _seed(members, ""), access, removal_flag(region, members))
         yield (
             f"region {region} is not responding. It may only be cut off, and still take writes. Once it is certainly "
-            f"lost, remove each of its hosts: {_removal(Blank('<HOST>'), _seed(members, ''), access)}"
+            f"lost, remove each of its hosts: {removal}"
         )
     for subject, name, dead, options in _outages([one for one in members if (one.get("region") or "") not in silent]):
         seed = _seed(members, dead[0]["host"])
@@ -58,8 +59,8 @@ def _serving(options: list[object], seed: str, access: Collection[str]) -> str:
     return command_line(*words)
 
 
-def _removal(name: str, seed: str, access: Collection[str]) -> str:
-    words = ["dynafast", "remove", name, "--accept-loss", "--at"]
+def _removal(name: str, seed: str, access: Collection[str], flag: str = "--accept-loss") -> str:
+    words = ["dynafast", "remove", name, flag, "--at"]
     if "certs" in access:
         return command_line(*words, SCHEME + seed, "--ca", Blank("<FILE>"), "--token", Blank("<TOKEN>"))
     return command_line(*words, seed)

@@ -100,8 +100,12 @@ class State:
 
     def regions(self) -> list[dict[str, Any]]:
         """Return ``regions`` of STATUS. Each row is that of the node that reaches most of the region."""
-        rows = zip(*[told["regions"] for told in self.told.values() if "regions" in told], strict=True)
-        return [max(of_region, key=itemgetter("reached")) for of_region in rows]
+        # While a region is being added, only some nodes list it.
+        rows: dict[str, list[dict[str, Any]]] = {}
+        for told in self.told.values():
+            for row in told.get("regions", ()):
+                rows.setdefault(row["name"], []).append(row)
+        return [max(of_region, key=itemgetter("reached")) for of_region in rows.values()]
 
     def region_problem(self) -> str | None:
         """Name the regions that are down, or cut off from others; None if there are none."""
@@ -120,8 +124,11 @@ class State:
         """Return, for each region with a node that has responded, the regions that any of these nodes reaches."""
         reach: dict[str, set[str]] = {}
         for member in self.members:
-            if rows := self.told.get(member["name"], {}).get("regions"):
-                reach.setdefault(member["region"], set()).update(row["name"] for row in rows if row["reached"])
+            told = self.told.get(member["name"], {})
+            if rows := told.get("regions"):
+                # The members may be those of a node that has not heard of the regions yet.
+                region = member.get("region") or told["cluster"]["region"]
+                reach.setdefault(region, set()).update(row["name"] for row in rows if row["reached"])
         return reach
 
     def responding(self) -> list[dict[str, Any]]:

@@ -111,7 +111,8 @@ def test_a_write_outlives_a_killed_node_and_ctrl_c_leaves_nothing(run, monkeypat
 
 def test_a_data_directory_keeps_the_data_and_the_shape(run, tmp_path):
     data = str(tmp_path / "data")
-    with dev("--data", data, "--regions", "eu,us", "--nodes", "2") as cluster:
+    with dev("--data", data, "--regions", "us,eu", "--primary", "eu", "--nodes", "2") as cluster:
+        assert "Region eu, the primary, is ready" in run("status", "--at", cluster.at).out.decode()
         assert cluster.at == cluster.rows["n1"], "a client belongs to one region"
         assert run("put", "cart", "milk", "--at", cluster.at).status == 0
         assert "another dynafast dev is using" in run("dev", "--free-ports", "--data", data).err
@@ -122,7 +123,8 @@ def test_a_data_directory_keeps_the_data_and_the_shape(run, tmp_path):
         assert run("get", "cart", "--at", cluster.at).out == b"milk"
         assert cluster.end(signal.SIGKILL) == -signal.SIGKILL
     assert "has 2 nodes" in run("dev", "--free-ports", "--data", data, "--nodes", "1").err
-    assert "has the regions eu,us" in run("dev", "--free-ports", "--data", data, "--regions", "a,b").err
+    assert "has the regions us,eu" in run("dev", "--free-ports", "--data", data, "--regions", "a,b").err
+    assert "began with the primary eu" in run("dev", "--free-ports", "--data", data, "--primary", "us").err
 
 
 def test_a_taken_port_is_replaced_and_missing_extras_are_left_out(monkeypatch):
@@ -183,6 +185,7 @@ def test_a_directory_with_other_files_is_refused(tmp_path):
     [
         (["--regions", "eu"], "such as eu,us"),
         (["--regions", "eu,us", "--nodes", "1"], "each region needs a node"),
+        (["--primary", "eu"], "must be one of the regions"),
         (["--nodes", "2", "kill", "n1"], "finds one by --at"),
     ],
 )

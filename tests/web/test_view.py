@@ -58,6 +58,15 @@ def test_a_slow_node_is_named_even_if_it_misses_the_scrape():
     assert 'dynafast_slow{node="n1"} 0.0' in text
 
 
+def test_the_regions_are_shown_while_only_some_nodes_know_a_new_one():
+    rows = [
+        {"name": name, "hosts": 1, "reached": 1, "ready": True, "lag_seconds": 0.5} for name in ("eu", "us", "asia")
+    ]
+    own = {"cluster": {"region": "eu"}}
+    shown = state(n1={"regions": rows[:2], **own}, n2={"regions": rows, **own}, n3={}).shown("")
+    assert [row["name"] for row in shown["regions"]] == ["eu", "us", "asia"]
+
+
 def test_the_ring_is_sent_once() -> None:
     assert state(n1={}).shown("")["holders"] == [["n1", "n2", "n3"], ["n2", "n3", "n1"]]
     assert state(n1={}).shown("1")["holders"] is None

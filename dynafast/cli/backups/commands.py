@@ -114,7 +114,7 @@ def _print_saved(saved: Saved, *, as_json: bool) -> None:
     summary, size, reason, _ = saved
     counts = f"{count_text(summary.keys, 'key')}, {count_text(summary.deletions, 'deletion')}, {size_text(size)}"
     text = f"backup {summary.number}: {_kind(summary)}, {counts}" + (f" (full because {reason})" if reason else "")
-    if summary.lag_ms is not None:
+    if summary.lag_ms is not None and not summary.pending_hints:
         text += f"; the standby's data was {summary.lag_ms / 1000:,.0f} s old"
     print_result({**_fields(summary), "bytes": size, "reason": reason}, text, as_json=as_json)
 
@@ -179,7 +179,9 @@ def _row(entry: SeriesEntry, sound: str) -> list[object]:
         return [entry.number, None, None, None, None, None, "unusable"]
     state = "unusable" if entry.problem else "incomplete" if summary.pending_hints else sound
     time = f"{datetime.fromtimestamp(summary.data_ms / 1000, UTC):%Y-%m-%d %H:%M:%S}"
-    state += "" if summary.lag_ms is None else f", standby lag {summary.lag_ms / 1000:,.0f} s"
+    if summary.lag_ms is not None:
+        # The lag of an incomplete backup may be that of a primary region.
+        state += f", {'lag' if summary.pending_hints else 'standby lag'} {summary.lag_ms / 1000:,.0f} s"
     if summary.region is not None:
         state += f", ordinary keys of {summary.region}"
     return [entry.number, _kind(summary), time, summary.keys, summary.deletions, size_text(entry.size), state]

@@ -17,6 +17,7 @@ from dynafast.hosts import Member, by_host, may_lose_host
 from dynafast.protocol import Op, Status
 
 _Change = Generator[Step, Any, dict[str, Any]]
+_REMOVALS = (Op.REMOVE, Op.FAILOVER)
 
 
 class MemberCalls(ScanCalls):
@@ -32,9 +33,12 @@ class MemberCalls(ScanCalls):
         """Tell a leaving node or host to stay."""
         return (yield from self._change_named(Op.STAY, check_name(name)))
 
-    def remove(self, name: str, *, accept_loss: bool = False) -> _Change:
+    def remove(self, name: str, *, accept_loss: bool = False, failover: bool = False) -> _Change:
         """Remove a dead node or host from the cluster permanently."""
         _check_flag("accept_loss", accept_loss)
+        _check_flag("failover", failover)
+        if failover:
+            return (yield from self._change_named(Op.FAILOVER, check_name(name)))
         return (yield from self._change_named(Op.REMOVE, check_name(name), accept_loss))
 
     def weight(self, name: str, weight: int) -> _Change:
@@ -88,7 +92,7 @@ class MemberCalls(ScanCalls):
                 ) from error
             changed.append(node["name"])
             lost.update(result.get("lost", ()))
-        return {"nodes": changed, "lost": sorted(lost)} if op is Op.REMOVE else {"nodes": changed}
+        return {"nodes": changed, "lost": sorted(lost)} if op in _REMOVALS else {"nodes": changed}
 
     def _change_node(self, name: str, request: Request) -> _Change:
         """Ask for a change of the node *name*.
@@ -110,9 +114,9 @@ def _check_flag(name: str, value: object) -> None:
 def _check_states(op: Op, host: str, nodes: Sequence[Member]) -> None:
     """Raise RefusedError unless the state of each node of a host allows the change."""
     for node in nodes:
-        if op is Op.REMOVE and node["alive"]:
+        if op in _REMOVALS and node["alive"]:
             code, problem = "alive", "is alive: use dynafast leave, or remove only the dead nodes"
-        elif op is not Op.REMOVE and not node["alive"]:
+        elif op not in _REMOVALS and not node["alive"]:
             code, problem = "unreachable", "is not responding: start it or remove it first"
         elif op is Op.WEIGHT and node["status"] == Status.LEAVING:
             code, problem = "leaving", "is leaving: wait for that, or cancel it"

@@ -43,7 +43,7 @@ class Summary(NamedTuple):
         time_ms: the cluster's time when it began, in Unix milliseconds.
         cursor: where the change feed continues; None: the cluster had no feed.
         keys, deletions: how many of its states have values, and how many have none.
-        lag_ms: how far the cluster was behind its source then; None: it was no standby.
+        lag_ms: how far a standby was behind its source then, or a primary region behind another that it did not await.
         pending_hints: whether it is incomplete: it may lack writes that were acknowledged before it began.
         region: it has only the ordinary keys, as this region had them; None: it is of the whole cluster.
     """

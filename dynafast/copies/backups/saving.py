@@ -5,6 +5,7 @@ May not: touch a socket, a clock or a random source, or files except through the
 
 from collections.abc import Generator
 from functools import partial
+from math import ceil
 from typing import Any, NamedTuple
 
 from dynafast._ext.clock import to_ms
@@ -16,6 +17,7 @@ from dynafast.copies.backups.files import ID_SIZE, Summary, Writer, file_name
 from dynafast.copies.backups.repository import BackupError, UnusableError, WrongDirectoryError
 from dynafast.copies.backups.series import Backups
 from dynafast.copies.jobs import Job, of_source
+from dynafast.copies.lag import await_other_regions
 from dynafast.copies.lanes import write_with_bases
 from dynafast.copies.pipeline import Meter, OnProgress, Page, awaited, copy, retried
 from dynafast.copies.sources import StalledError, StateSource, UnreadLogsError, definitions, present_states
@@ -76,9 +78,14 @@ def save(
         summary = summary._replace(number=backups.last + 1)
         backups.unmark(summary.number)  # an earlier backup with this number may have been deleted by hand
         stored_size = sum(member["bytes"] or 0 for member in status["members"])
+        shortfall = None if local else (yield from await_other_regions(status, timeout_s))
+        if shortfall is not None and shortfall.lag_s is not None:
+            summary = summary._replace(lag_ms=min(summary.time_ms, ceil(shortfall.lag_s * 1000)))
 
         def write(source: StateSource, parent: Summary | None = None) -> Job[Saved]:
             meter = Meter("backup", progress, rate=rate, part=None if parent else lambda: source.part)
+            if shortfall is not None:
+                source.gaps.append(str(shortfall))
             planned = summary._replace(parent=parent and parent.id)
             written, size = yield from _write(backups, planned, source, meter, catalog, stored_size)
             return Saved(written, size, reason, source.gaps)

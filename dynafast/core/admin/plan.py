@@ -5,6 +5,7 @@ nothing. The id of a new node is not known before it joins. So the plan for a jo
 moves about as many partitions, but not the same ones.
 
 With regions, a plan also says how many failed hosts each kind of key survives, before and after the change.
+With a primary region, it says when the voting seats move.
 """
 
 from collections import Counter
@@ -18,7 +19,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.placement import Member
-from dynafast.core.cluster.regions import place_regions, zone_problem
+from dynafast.core.cluster.regions import place_regions, seated_members, voting_target, zone_problem
 from dynafast.core.cluster.tolerance import Tolerance, tolerance_of
 from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import BadRequestError, RefusedError
@@ -46,12 +47,19 @@ class Planner(RequestHandler):
             Member(id=entry.id, weight=entry.weight, zone=entry.zone, host=entry.host)
             for entry in [entry for entry in entries if entry.status is not Status.LEAVING] or entries
         ]
-        after = self._changed(members, request.change)
-        assumed = _assumptions(request.change, after)
+        asked = self._changed(members, request.change)
+        notes = _assumptions(request.change, asked)
+        voting = cluster.voting_regions()
+        after = seated_members(asked, cluster.facts, voting)
+        members = seated_members(members, cluster.facts, voting)
+        notes += _voting_news(members, after, cluster.facts, voting, is_removal=request.change.change == "remove")
+        if len(after) < len(asked):
+            needed = count_text(cluster.facts.local_replicas, "host")
+            notes.append(f"the primary region, {cluster.facts.primary}, serves nothing until it has {needed}")
         survived = _survived(tolerance_of(members, cluster.facts), tolerance_of(after, cluster.facts), cluster.facts)
         holders = [set(cluster.seats.holders(partition)) for partition in range(cluster.facts.partitions)]
         compare = partial(_compare, members, after, holders, cluster.facts)
-        self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, assumed, survived)))
+        self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, notes, survived)))
 
     def _changed(self, members: list[Member], change: messages.PlannedChange) -> list[Member]:
         if change.change == "join" and change.weight and not change.name:
@@ -90,7 +98,7 @@ class Planner(RequestHandler):
             return on_host
         raise unknown_node(name)
 
-    def _told(self, moves: "_Moves", assumed: list[str], survived: "list[_Survived]") -> dict[str, object]:
+    def _told(self, moves: "_Moves", notes: list[str], survived: "list[_Survived]") -> dict[str, object]:
         size = self._partition_size(moves.held)
         rows = [
             {"from": self._name(source), "to": self._name(to), "partitions": count, "bytes": count * size}
@@ -103,7 +111,7 @@ class Planner(RequestHandler):
             "partitions": moves.counts.total(),
             "bytes": moves.counts.total() * size,
             "disks": [disk.to_wire() for disk in disks],
-            "warnings": [*assumed, *moves.warnings, *filter(None, risks)],
+            "warnings": [*notes, *moves.warnings, *filter(None, risks)],
             **({"survives": [one._asdict() for one in survived]} if survived else {}),
         }
 
@@ -218,6 +226,20 @@ def _assumptions(change: messages.PlannedChange, after: list[Member]) -> list[st
     if change.change != "join" or change.zone or len({member.zone for member in after}) == 1:
         return []
     return [f"the plan assumes that the new node is in zone {after[-1].zone}: pass --zone to choose another"]
+
+
+def _voting_news(
+    before: list[Member], after: list[Member], facts: ClusterFacts, voting: set[int], *, is_removal: bool
+) -> list[str]:
+    """Return a warning if a change moves the voting seats, which the regions *voting* have now."""
+    source = voting_target(before, facts, voting)
+    target = voting_target(after, facts, voting)
+    if source is None or target is None or source == target:
+        return []
+    news = f"the voting seats would move from region {facts.regions[source]} to {facts.regions[target]}"
+    if is_removal and all(facts.region_of(member.zone) != source for member in after):
+        return [f"{news}. That needs --failover, and loses the writes that have not left {facts.regions[source]}"]
+    return [f"{news}, so atomic requests of other regions would then wait for {facts.regions[target]}"]
 
 
 def _compare(before: list[Member], after: list[Member], holders: list[set[bytes]], facts: ClusterFacts) -> _Moves:

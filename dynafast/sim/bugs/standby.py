@@ -58,7 +58,8 @@ def _by_quorum(catch_up: Function, run: Mirror, meter: object) -> object:
 
 
 def _any_source(_checked_source: Function, call: Any) -> Steps:
-    return bytes.fromhex((yield from call.status(at=None, config=False))["cluster"]["id"]), False
+    cluster = (yield from call.status(at=None, config=False))["cluster"]
+    return mirror._Source(bytes.fromhex(cluster["id"]), is_demoted=False, cluster=cluster)
 
 
 def _any_target(role_and_id: Function, call: Any) -> Steps:
