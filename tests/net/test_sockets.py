@@ -293,7 +293,8 @@ async def test_the_throttle_delays_writers_and_refuses_nothing(kind: Kind) -> No
 async def test_requests_are_answered_while_a_scan_goes_on(kind: Kind) -> None:
     async with serving(kind) as server:
         client = await server.client()
-        keys = [b"%d" % number for number in range(600)]  # more than an idle node lists in one piece
+        keys = [b"%d" % number for number in range(400)]
+        server.store.scan_limit = 64
         for id, key in enumerate(keys, 1):
             assert (await client.ask(Op.PUT, id, key, b"1", None, key.ljust(16), {}))[0] == Op.WRITTEN
         await client.send([Op.SCAN, 900, None], [Op.GET, 901, b"1", {}])
