@@ -68,7 +68,7 @@ cpdef list atomic_state(Register register):
 
 
 def read_records(Replica replica not None, position_of, list names not None, Py_ssize_t size_max):
-    """Read the records of stored keys, until they have *size_max* bytes.
+    """Read the records of stored keys, until they have *size_max* bytes. It prefers the cache, so commit first.
 
     Return a list of their object keys, one of their partitions, and one of their records. A missing record is an empty
     one, and one that cannot be read is None.
@@ -79,14 +79,14 @@ def read_records(Replica replica not None, position_of, list names not None, Py_
     cdef Py_ssize_t size = 0
     cdef uint8_t[POSITION_SIZE] position
     cdef bytes name, key
-    read = replica.read
+    cdef Local local
     for name in names:
         if size >= size_max:
             break
         store_be(position, position_of(name), POSITION_SIZE)
         key = PyBytes_FromStringAndSize(<const char *>position, POSITION_SIZE) + name
         try:
-            record = read(key) or replica.nothing
+            record = replica.load(key, &local)
             size += record.size()
         except StoreError:
             record = None
@@ -133,8 +133,10 @@ cdef list _shown(Record record):
 
 
 def recalls(Replica replica not None, bytes object_key not None, uint64_t digest):
-    """Whether the digest cache knows that a key's record has *digest*, which saves reading it."""
-    return replica.recalls(object_key, digest, False)
+    """Whether a cache knows that a key's record has *digest*, which saves reading it. Commit first."""
+    cdef Local local
+    record = replica.cached(object_key, replica.partition_of(object_key), &local, False)
+    return replica.recalls(object_key, digest, False) if record is None else record.digest() == digest
 
 
 def read_entry(bytes entry not None, tuple prefixes not None, dict tags not None):

@@ -1,11 +1,10 @@
 """The primary region serves the change feed, also while it is cut off, and after it was closed and opened again."""
 
-from functools import partial
-
 import pytest
 
 from dynafast.client.feed.cursor import Place
 from dynafast.core.cluster.identity import ClusterFacts
+from dynafast.core.transfer import copying
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import enter
 from dynafast.sim.machines import cluster as machines
@@ -38,6 +37,14 @@ def isolate(cluster, far, near):
     for host in far:
         cluster.sim.network.block("clients", host.name)
     cluster.cut_off(far, near)
+
+
+def join_primary(cluster):
+    host = cluster.sim.make_host(zone="east")
+    cluster.sim.begin_change(host)
+    enter(cluster.sim, host, None, change=host)
+    cluster.until(lambda: host in cluster.hosts, "it has joined")
+    return host
 
 
 def catches_up(cluster):
@@ -88,10 +95,7 @@ def test_closing_and_opening_the_primary_is_no_gap_and_replays_nothing_old(clust
     # The consumer is away while these are written, and until the west's logs have stopped being part of the feed.
     cluster.fill(3, prefix=KEY + b"-late")
     for _ in range(3):
-        host = cluster.sim.make_host(zone="east")
-        cluster.sim.begin_change(host)
-        enter(cluster.sim, host, None, change=host)
-        cluster.until(partial(cluster.hosts.__contains__, host), "it has joined")
+        join_primary(cluster)
     cluster.rest()
     cluster.wait(3)
     cluster.expect_gaps(0)
@@ -109,6 +113,15 @@ def test_closing_and_opening_the_primary_is_no_gap_and_replays_nothing_old(clust
     cluster.fill(3, prefix=KEY + b"-closed again")
     cluster.rest()
     cluster.expect_gaps(0)
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_a_stream_into_the_primary_is_logged_only_if_it_comes_from_another_region(cluster, monkeypatch, is_remote):
+    monkeypatch.setattr(copying, "best_first", lambda peers, *_: sorted(peers, key=lambda it: it.remote != is_remote))
+    host = join_primary(cluster)
+    cluster.rest()
+    assert host.disk.object_keys()
+    assert bool(cluster.log_of(host).size) == is_remote
 
 
 def test_a_failover_is_a_gap(cluster):

@@ -102,7 +102,7 @@ class FeedReads(RequestHandler):
     def _states(self, connection: Connection, id: int, request: messages.States) -> None:
         polls = self.runner.component(FeedPolls)
         allowed = listed_prefixes(connection.prefix or b"")
-        if not all(key.startswith(allowed) for key in request.keys):
+        if connection.prefix and not all(key.startswith(allowed) for key in request.keys):
             raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
         polls.admit(connection)
         if self._count >= READS_MAX:
@@ -171,6 +171,7 @@ class FeedReads(RequestHandler):
             details = {"round": replica.epoch}
             done(None, RefusedError("the records were read in an earlier GC epoch", details, code="stale-round"))
             return
+        self.runner.requests.commit()
         found: list[tuple[int, bool | bytes]] = []
         size = 0
         for key, given in request.rows:
@@ -266,8 +267,9 @@ class _Read:
     def _load(self, names: list[bytes]) -> list[tuple[int, bool | bytes]]:
         """Read this node's records, up to `SIZE_MAX`, and group their keys. Return its own response to CONFIRM."""
         cluster = self._cluster
-        position_of = self._handler.runner.requests.position
-        self._keys, partitions, found = read_records(cluster.replica, position_of, names, SIZE_MAX)
+        requests = self._handler.runner.requests
+        requests.commit()
+        self._keys, partitions, found = read_records(cluster.replica, requests.position, names, SIZE_MAX)
         # If a record cannot be read, the other seats may be enough.
         self._records = [ABSENT if record is None else record for record in found]
         own = cluster.view.own
