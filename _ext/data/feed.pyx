@@ -254,6 +254,12 @@ cdef class LoggedReplica(Replica):
         Replica.start(self, seats)
         self.disk.journal = self.writer
 
+    cdef int stage_new(self, bytes object_key, Record record) except -1:
+        Replica.stage_new(self, object_key, record)
+        if not self.writer.paused:
+            self.writer.add(object_key, tag_of(object_key, record))
+        return 0
+
     cdef int keep(
         self, bytes object_key, Record held, Record record, Local *local, uint64_t target, bint stage
     ) except -1:

@@ -188,7 +188,7 @@ cdef class Replica(Records):
     cdef int stage_new(self, bytes object_key, Record record) except -1:
         """Stage a streamed record under a key that the store does not have. If it refuses the `commit`, call `undo`.
 
-        Unlike `keep`, this leaves the cache to what clients read, and adds nothing to the change feed.
+        Unlike `keep`, this leaves the cache to what clients read.
         """
         cdef Local local
         local.actor = local.boot = local.counter = local.hint_count = 0

@@ -117,7 +117,7 @@ def test_closing_and_opening_the_primary_is_no_gap_and_replays_nothing_old(clust
 
 @pytest.mark.parametrize("is_remote", [False, True])
 def test_a_stream_into_the_primary_is_logged_only_if_it_comes_from_another_region(cluster, monkeypatch, is_remote):
-    monkeypatch.setattr(copying, "best_first", lambda peers, *_: sorted(peers, key=lambda it: it.remote != is_remote))
+    monkeypatch.setattr(copying, "best_first", lambda peers, **_: sorted(peers, key=lambda it: it.remote != is_remote))
     host = join_primary(cluster)
     cluster.rest()
     assert host.disk.object_keys()

@@ -17,6 +17,7 @@ from dynafast.client.results import Version
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.heirs import keeper_of
 from dynafast.core.feed.polls import FeedPolls
+from dynafast.core.feed.sources import is_listed
 from dynafast.core.requests.rights import listed_prefixes
 from dynafast.errors import FeedGapError
 from dynafast.protocol import LOG_START, Status
@@ -231,6 +232,13 @@ def _lost_logs(polls: FeedPolls) -> set[str]:
     return lost
 
 
+def _check_heirs(cluster: ClusterState) -> None:
+    """Check that no node has taken its log with it. A gap would show that only if a second log were lost soon after."""
+    for entry in cluster.membership.entries.values():
+        if entry.status is Status.LEFT and entry.heir is None and is_listed(entry, cluster.facts):
+            raise ViolationError("feed-no-needless-gap", f"{entry.name} has left, and no member has its log")
+
+
 def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
     """At each response to a poll, tell the followers' checks what may justify a gap: a power cut can erase it later.
 
@@ -241,6 +249,7 @@ def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
     def tracked(polls: FeedPolls) -> int:
         cluster = polls.cluster
         hosts = min(_fewest_hosts(cluster, holders) for holders in set(cluster.voters.holders))
+        _check_heirs(cluster)
         lost = _lost_logs(polls)
         for follower in followers:
             follower.quorum = min(follower.quorum, hosts)
