@@ -77,11 +77,11 @@ def increments(clients: dict[str, Client], count: int) -> Latencies:
 
 def atomic_rows(cluster: Cluster, eu: Client, us: Client, partitions: int, count: int) -> list[list[object]]:
     """Return how long an atomic change takes in the primary, and from the other region."""
-    with Cluster(3, partitions=partitions, network_faults=True, start_timeout_s=120) as single:
-        with single.client(side=single.nodes) as alone:
-            single.wait_until_clean()
-            cluster.delay(TRIP_MS / 2000, cluster.region("us"))
-            times = increments({"primary": eu, "alone": alone}, 10 * count) | increments({"elsewhere": us}, count)
+    single = Cluster(3, partitions=partitions, network_faults=True, start_timeout_s=120)
+    with single, single.client(side=single.nodes) as alone:
+        single.wait_until_clean()
+        cluster.delay(TRIP_MS / 2000, cluster.region("us"))
+        times = increments({"primary": eu, "alone": alone}, 10 * count) | increments({"elsewhere": us}, count)
     primary, alone_ms, elsewhere = (median(times[name]) for name in ("primary", "alone", "elsewhere"))
     return [
         row("atomic change in the primary: median, ms", primary),
