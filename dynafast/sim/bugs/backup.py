@@ -83,6 +83,10 @@ BUGS = {
     "mirror-despite-hints": showing("failover-loses-nothing")(
         "failover-while-a-fallback-is-down", around(mirror.Mirror, "_await_hints", _without_absent_hosts)
     ),
+    "backup-ignores-lag": bug("backup-before-a-far-write-arrives", instead(saving, "await_other_regions", skipped())),
+    "mirror-ignores-lag": showing("failover-loses-nothing")(
+        "mirror-while-a-region-is-cut-off", instead(mirror.Mirror, "_may_lag", lambda _: False)
+    ),
     "returned-replica-counts": bug("replica-returns-during-a-backup", around(_Page, "_makes_up_for_hints", _count_all)),
     "incomplete-backup-succeeds": harm("copies-while-a-handoff-is-stuck", instead(Coverage, "note_page", nothing)),
     "lanes-without-base": bug(

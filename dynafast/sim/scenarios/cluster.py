@@ -29,7 +29,7 @@ COLLECTED_S = 60  # by then, a tombstone is collected on every disk
 SLOW = 100_000  # a sync takes so many times longer: it does not end within a step
 
 
-def shaped(**options: int | None) -> Callable[[_Function], _Function]:
+def shaped(**options: int | str | None) -> Callable[[_Function], _Function]:
     """Give a scenario's cluster other `Options` than the usual ones. With no nodes, the scenario creates it."""
 
     def decorate(function: _Function) -> _Function:

@@ -269,6 +269,8 @@ class Program(Owner):
 class JobProcess:
     """A command that runs a job of `dynafast.copies`, which reads the cluster *source* and writes *target*.
 
+    It has the addresses of one *region* of the source; None: of any.
+
     Attributes:
         is_over: whether it has ended or was killed.
         result, error: how it has ended.
@@ -280,12 +282,13 @@ class JobProcess:
         source: SimulatedCluster,
         target: SimulatedCluster,
         ended: Callable[[], object] = lambda: None,
+        region: int | None = None,
     ) -> None:
         self.is_over = False
         self.result: Any = None
         self.error: Exception | None = None
         self._world = world = source.world
-        self._source = Program(source, f"job.{world.events}.source")
+        self._source = Program(source, f"job.{world.events}.source", region=region)
         self._target = Program(target, f"job.{world.events}.target")
         self._scheduler, self._ended = Scheduler(job, lambda: world.now / SECOND), ended
         self._due = -1.0  # for which a timer is set

@@ -66,7 +66,9 @@ class MirrorProcess(JobProcess):
         said: what it has told the operator.
     """
 
-    def __init__(self, source: Simulation, target: Simulation, *, once: bool = False) -> None:
+    def __init__(
+        self, source: Simulation, target: Simulation, *, once: bool = False, region: int | None = None
+    ) -> None:
         period = Period(source, sloppy=True)
         self.said: list[str] = []
         self.mirror = Mirror(notify=self._say, timeout_s=TIMEOUT_S, once=once)
@@ -75,7 +77,7 @@ class MirrorProcess(JobProcess):
             if self.error is None and all(host.process is not None for host in target.hosts):
                 period.end().check(target, "failover-loses-nothing")
 
-        super().__init__(self.mirror.run(), source, target, ended)
+        super().__init__(self.mirror.run(), source, target, ended, region)
 
     def _say(self, text: str) -> None:
         self.said.append(text)
