@@ -22,6 +22,9 @@ POLL = Backoff(0.2, 0.5)
 # A cut may last for hours, and the lag grows all that time. So a copy outwaits only a brief one.
 CUT_S = 3.0
 
+# After a restart, or while a host of another region is down, only anti-entropy ends the lag. It may rest for 16 s.
+WAIT_MIN_S = 30.0
+
 # STATUS rounds the lag to tenths of a second.
 _ROUNDING_S = 0.05
 
@@ -82,11 +85,11 @@ def _cut_off(status: Mapping[str, Any]) -> list[str]:
 
 
 def await_arrival(start: float, timeout_s: float) -> Job[Arrived]:
-    """Wait until the source's lag has passed *start*, but at most *timeout_s*, and in a cut only `CUT_S`."""
+    """Wait until the source's lag has passed *start*: in a cut up to `CUT_S`, else *timeout_s* or `WAIT_MIN_S`."""
     pauses = iter(POLL)
     while True:
         arrived = yield from awaited(look, timeout_s)
-        limit_s = min(CUT_S, timeout_s) if arrived.cut_off else timeout_s
+        limit_s = CUT_S if arrived.cut_off else max(timeout_s, WAIT_MIN_S)
         if arrived.until >= start or (yield from now()) >= start + limit_s:
             return arrived
         yield from sleep(next(pauses))

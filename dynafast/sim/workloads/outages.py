@@ -1,6 +1,6 @@
 """Outages of several steps that put the data of a copy at risk. Single faults rarely line up like this by chance."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from random import Random
@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from dynafast.client.calls import Call
 from dynafast.core.feed.polls import FeedPolls
-from dynafast.core.repair.anti_entropy import AntiEntropy
+from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import nothing
@@ -26,7 +26,7 @@ KEYS = [b"in an outage %d" % number for number in range(24)]
 
 
 class Outage(NamedTuple):
-    """The keys whose writes were acknowledged, and whether fewer than W hosts have failed now."""
+    """The keys whose writes were acknowledged, and whether too few hosts have failed now to hide a write."""
 
     keys: list[bytes]
     is_mild: bool
@@ -51,6 +51,7 @@ def stranded_hints(site: Simulation, rng: Random, value: bytes) -> Iterator[Outa
     """Write while some hosts are down. They return as up to W others go down, which may have hints for them.
 
     Within the block, anti-entropy does not get to these keys, as in a large cluster. The handoff may be stuck too.
+    With a primary, it still runs between the regions, since a copy waits for the lag, which nothing else can end.
     Afterwards all nodes are up, and their replicas equal.
     """
     options = site.options
@@ -65,18 +66,35 @@ def stranded_hints(site: Simulation, rng: Random, value: bytes) -> Iterator[Outa
     keys = write_keys(site, value)
     _drop_spare_hints(site)
     with ExitStack() as delays:
-        delays.enter_context(patch.object(AntiEntropy, "_compare", nothing))
+        delays.enter_context(patch.object(AntiEntropy, "_compare", _comparing_regions(site)))
         if is_stuck:
             delays.enter_context(patch.object(HintedHandoff, "_advance", nothing))
         _kill(site, down)
         for host in site.hosts:
             if host.label in away:
                 site.restart(host)
-        yield Outage(keys, is_mild=not is_stuck and len(down) < options.w)
+        yield Outage(keys, is_mild=not is_stuck and len(down) < options.w and not _is_a_region_down(site))
     for host in site.hosts:
         if host not in site.running:
             site.restart(host)
     site.converge()
+
+
+def _comparing_regions(site: Simulation) -> Callable[[AntiEntropy, Pair], None]:
+    """Return a comparison of anti-entropy that does nothing, except between the regions of a cluster with a primary."""
+    compare = AntiEntropy._compare
+
+    def only_regions(component: AntiEntropy, pair: Pair) -> None:
+        if site.facts.primary is not None and pair.peer.remote:
+            compare(component, pair)
+
+    return only_regions
+
+
+def _is_a_region_down(site: Simulation) -> bool:
+    """Whether a cluster with a primary lacks a whole region. One with fewer than W hosts acknowledges writes alone."""
+    running = {host.region for host in site.running}
+    return site.facts.primary is not None and any(host.region not in running for host in site.hosts)
 
 
 def _drop_spare_hints(site: Simulation) -> None:
