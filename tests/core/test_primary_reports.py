@@ -2,6 +2,7 @@
 
 from dynafast.protocol import Op
 from tests.core.primary import client_of, grown, open_region, rest
+from tests.core.stories import run_ms
 
 
 def roles(member):
@@ -25,6 +26,8 @@ def test_they_follow_the_voting_seats_out_of_the_primary_and_back():
     cluster.run_until(lambda: eu.node.ended == "left", limit_ms=60_000)
     rest(cluster)
     assert roles(us) == [(True, False, False), (False, True, True)]
+    run_ms(cluster, 10_000)
+    assert client_of(us).ask(Op.STATUS, None)[2]["regions"][1]["lag_seconds"] < 3, "or no backup would be complete"
     waiting = plan(us, change="join", weight=1, zone="eu")
     assert waiting["partitions"] == 0
     assert waiting["warnings"][0] == "the primary region, eu, serves nothing until it has 3 hosts"
