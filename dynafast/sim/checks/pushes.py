@@ -53,12 +53,18 @@ class PushWatch:
             for partition, seats in (*seats_in(before).items(), *seats_in(after).items()):
                 if not seats.isdisjoint(self._sim.voting_seats):
                     self._have_voted.add((host, partition))
-        elif family is Family.OBJECTS and after is not None and is_atomic_key(key):
-            record = record_of(after)
-            acceptors = self._acceptors[key, context_of(record).get(ACCEPTED, 0)]
-            acceptors[host] = acceptors.get(host, 0) | self._seats(host, key, synced_too=True)
-            place = key, host.region
-            self._arrived[place] = max(self._arrived.get(place, 0), register_of(record).version)
+        elif family is Family.OBJECTS and is_atomic_key(key):
+            if after is not None:
+                self._stored(host, key, record_of(after))
+            elif own_seats(host, self._sim.partition(key[8:])):
+                # A state that was collected need not arrive any more.
+                self._missing = [one for one in self._missing if one.key != key[8:]]
+
+    def _stored(self, host: Host, key: bytes, record: Record) -> None:
+        acceptors = self._acceptors[key, context_of(record).get(ACCEPTED, 0)]
+        acceptors[host] = acceptors.get(host, 0) | self._seats(host, key, synced_too=True)
+        place = key, host.region
+        self._arrived[place] = max(self._arrived.get(place, 0), register_of(record).version)
 
     def _seats(self, host: Host, key: bytes, *, synced_too: bool = False) -> int:
         """Return the voting seats that a machine has of an object key. A vote may be written with the gift of one."""
@@ -94,24 +100,31 @@ class PushWatch:
 
     def responded(self, request: Served, response: list[Any]) -> None:
         """See `TrafficListener`."""
-        if request.op is Op.CHANGE and response[0] == Op.OK and request.asker is None:
-            key, version, now_ns = ATOMIC_PREFIX + request.fields[0], response[2][1], self._sim.world.now
+        if request.op is not Op.CHANGE or response[0] != Op.OK or request.asker is not None:
+            return
+        key, version, now_ns = ATOMIC_PREFIX + request.fields[0], response[2][1], self._sim.world.now
+
+        # A key without a record has a version too.
+        if self._records_since(key, version):
             self._missing += [MissingState(key, version, region, now_ns) for region in range(self._sim.options.regions)]
 
     def missing(self) -> list[MissingState]:
         """Return the acknowledged states that have not arrived in a region which has a seat of their key."""
         self._missing = [one for one in self._missing if not self._has_arrived(one)]
-        return [one for one in self._missing if any(host.region == one.region for host in self._owners(one))]
+        return [one for one in self._missing if any(host.region == one.region for host in self._owners(one.key))]
 
     def is_on_its_way(self, missing: MissingState) -> bool:
         """Whether a state is still to arrive. It is not if it has expired, or if no seat has it any more."""
-        object_key, now = stored_as(missing.key), self._sim.clocks.latest_time()
-        records = [record for host in self._owners(missing) for record in states(host, object_key, synced=False) or ()]
-        later = [record for record in records if register_of(record).version >= missing.version]
-        return bool(later) and all(live_dots(object_key, record, now) for record in later)
+        later, now = self._records_since(missing.key, missing.version), self._sim.clocks.latest_time()
+        return bool(later) and all(live_dots(stored_as(missing.key), record, now) for record in later)
+
+    def _records_since(self, key: bytes, version: int) -> list[Record]:
+        """Return those of the seats' records of a key that have a version, or a later one."""
+        records = (record for host in self._owners(key) for record in states(host, stored_as(key), synced=False) or ())
+        return [record for record in records if register_of(record).version >= version]
 
     def _has_arrived(self, missing: MissingState) -> bool:
         return self._arrived.get((stored_as(missing.key), missing.region), 0) >= missing.version
 
-    def _owners(self, missing: MissingState) -> list[Host]:
-        return list(self._ownership.owners(self._sim.partition(missing.key)).values())
+    def _owners(self, key: bytes) -> list[Host]:
+        return list(self._ownership.owners(self._sim.partition(key)).values())
