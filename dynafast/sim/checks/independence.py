@@ -36,8 +36,11 @@ def is_drawn(sim: SimulatedCluster) -> bool:
     return sim.world.random("independence").random() < SHARE
 
 
-def check_primary_alone(sim: SimulatedCluster) -> None:
-    """Cut the primary off from all other regions. No other check of a run can follow this."""
+def check_primary_alone(sim: SimulatedCluster, *, replaces: bool | None = None) -> None:
+    """Cut the primary off from all other regions. No check of the clients' keys can follow this.
+
+    *replaces* says whether it then replaces a machine, or else restarts; None: the seed decides.
+    """
     sim.histories = []
     rng = sim.world.random("primary alone")
     clients = _Clients(sim, "a cut between the regions")
@@ -48,7 +51,9 @@ def check_primary_alone(sim: SimulatedCluster) -> None:
     clients.stop()
 
     victim = rng.choice(_inside(sim))
-    if rng.random() < 0.5 and sim.count_hosts(str(sim.facts.primary)) >= sim.options.replicas > 1:
+    if replaces is None:
+        replaces = rng.random() < 0.5 and sim.count_hosts(str(sim.facts.primary)) >= sim.options.replicas > 1
+    if replaces:
         _replace(sim, victim, outside)
         event = f"the replacement of {victim.name} in a cut"
     else:
