@@ -49,6 +49,8 @@ PROBES = {
     "relay-starts-afresh": "All copies of a change turn out to have done nothing.",
     "relay-waits": "A relay has no replica left to ask, and waits for a silent one or for a seat.",
     "replies-are-listed": "A relay takes the replies of Redis commands from the key's state.",
+    # A primary region
+    "push-is-missed": "A replica without a vote does not get a chosen state, so the lag of its region must grow.",
     # Overload
     "request-waits-for-its-turn": "A request waits because the round has no allowance left, or others have had less.",
     "request-is-shed": "A request is refused because it has waited for too long.",

@@ -3,20 +3,17 @@
 import pytest
 
 from dynafast.client.feed.cursor import Place
-from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.transfer import copying
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import enter
-from dynafast.sim.machines import cluster as machines
 from dynafast.sim.scenarios.cluster import KEY
 from dynafast.sim.scenarios.feed import FeedCluster
 
 
 @pytest.fixture
-def cluster(monkeypatch):
+def cluster():
     """Three machines in the primary and three in the west, with a consumer that has caught up."""
-    monkeypatch.setattr(machines, "ClusterFacts", lambda **facts: ClusterFacts(**facts | {"primary": "east"}))
-    cluster = FeedCluster(nodes=6, regions=2, distance_ms=20)
+    cluster = FeedCluster(nodes=6, regions=2, primary="east", distance_ms=20)
     cluster.begin()
     cluster.fill(12, prefix=KEY)
     cluster.rest()

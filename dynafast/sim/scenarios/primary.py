@@ -55,7 +55,7 @@ def _fail_over(cluster: ScenarioCluster, east: list[Host], at: Host) -> None:
 
 @with_primary
 def one_voter_beside_the_other_region(cluster: ScenarioCluster) -> None:
-    """Four of six replicas are no majority if only one of them votes. The others do not get the state that it proposes."""
+    """Four of six replicas are no majority if only one of them votes. The others do not get its proposal."""
     east, west = _sides(cluster)
     _increment(cluster, east[0])
     with without_repair():
@@ -98,7 +98,7 @@ def primary_replaces_a_machine_in_a_cut(cluster: ScenarioCluster) -> None:
 
 @with_primary
 def claim_waits_for_its_own_region(cluster: ScenarioCluster) -> None:
-    """Two replicas in the west have a write. One is replaced while the other is down. The primary cannot consent instead."""
+    """Two replicas in the west have a write. The heir of one waits for the other, although the primary consents."""
     _, (dead, witness, other) = _sides(cluster)
     with without_repair():
         cluster.cut_off([dead, witness])
@@ -139,12 +139,14 @@ def primary_is_lost_in_a_cut(cluster: ScenarioCluster) -> None:
     cluster.expect(len(promised) > 4, "the lag reaches back little further than the cut")
     _fail_over(cluster, east, at=west[0])
     kept = _increment(cluster, west[1]) - 1
-    cluster.expect(max(promised) <= kept < len(acknowledged_ns), f"only changes within the lag are lost, from {kept} on")
+    cluster.expect(
+        max(promised) <= kept < len(acknowledged_ns), f"only changes within the lag are lost, from {kept} on"
+    )
 
 
 @with_primary
 def primary_is_lost_after_one_push(cluster: ScenarioCluster) -> None:
-    """A change has reached one replica in the west. The others get it with the voting seats, so every majority has it."""
+    """A change has reached one replica in the west. The others get it when they claim the voting seats."""
     east, (reached, *missed) = _sides(cluster)
     with without_repair():
         cluster.cut_off(east, missed)
