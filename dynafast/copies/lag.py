@@ -87,10 +87,11 @@ def _cut_off(status: Mapping[str, Any]) -> list[str]:
 def await_arrival(start: float, timeout_s: float) -> Job[Arrived]:
     """Wait until the source's lag has passed *start*: in a cut up to `CUT_S`, else *timeout_s* or `WAIT_MIN_S`."""
     pauses = iter(POLL)
+    began_at = yield from now()
     while True:
         arrived = yield from awaited(look, timeout_s)
         limit_s = CUT_S if arrived.cut_off else max(timeout_s, WAIT_MIN_S)
-        if arrived.until >= start or (yield from now()) >= start + limit_s:
+        if arrived.until >= start or (yield from now()) >= began_at + limit_s:
             return arrived
         yield from sleep(next(pauses))
 
@@ -102,9 +103,8 @@ def shortfall_of(arrived: Arrived, start: float) -> Shortfall | None:
     return Shortfall(None if arrived.until == -inf else start - arrived.until, arrived.cut_off)
 
 
-def await_other_regions(status: Mapping[str, Any], timeout_s: float) -> Job[Shortfall | None]:
-    """Do as `await_arrival` for a copy that begins now, if the cluster with this *status* needs that."""
+def await_other_regions(status: Mapping[str, Any], start: float, timeout_s: float) -> Job[Shortfall | None]:
+    """Do as `await_arrival` for a copy that began at *start*, if the cluster with this *status* needs that."""
     if not may_lag(status):
         return None
-    start = yield from now()
     return shortfall_of((yield from await_arrival(start, timeout_s)), start)

@@ -16,7 +16,7 @@ from dynafast.client.feed import Change
 from dynafast.copies.backups.files import ID_SIZE, Summary, Writer, file_name
 from dynafast.copies.backups.repository import BackupError, UnusableError, WrongDirectoryError
 from dynafast.copies.backups.series import Backups
-from dynafast.copies.jobs import Job, of_source
+from dynafast.copies.jobs import Job, now, of_source
 from dynafast.copies.lag import await_other_regions
 from dynafast.copies.lanes import write_with_bases
 from dynafast.copies.pipeline import Meter, OnProgress, Page, awaited, copy, retried
@@ -67,6 +67,7 @@ def save(
     """Add a backup of the source cluster to a repository. `dynafast.backup` describes the arguments."""
     name, slash, _ = prefix.partition(b"/")
     summary, status = yield from of_source(partial(_begin, prefix=prefix, local=local))
+    start = yield from now()
     catalog = _Catalog(summary, timeout_s)
     tables = yield from catalog.begin()
     if slash and tables:
@@ -78,9 +79,11 @@ def save(
         summary = summary._replace(number=backups.last + 1)
         backups.unmark(summary.number)  # an earlier backup with this number may have been deleted by hand
         stored_size = sum(member["bytes"] or 0 for member in status["members"])
-        shortfall = None if local else (yield from await_other_regions(status, timeout_s))
-        if shortfall is not None and shortfall.lag_s is not None:
-            summary = summary._replace(lag_ms=min(summary.time_ms, ceil(shortfall.lag_s * 1000)))
+        shortfall = None if local else (yield from await_other_regions(status, start, timeout_s))
+        if shortfall is not None:
+            # With an unknown lag, the backup vouches for no time at all.
+            lag_ms = summary.time_ms if shortfall.lag_s is None else ceil(shortfall.lag_s * 1000)
+            summary = summary._replace(lag_ms=min(summary.time_ms, lag_ms))
 
         def write(source: StateSource, parent: Summary | None = None) -> Job[Saved]:
             meter = Meter("backup", progress, rate=rate, part=None if parent else lambda: source.part)

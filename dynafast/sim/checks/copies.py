@@ -50,6 +50,17 @@ class Period:
         if sloppy:
             self._readings = {one.key: replace(self._readings[one.key], must=one.acked) for one in source.histories}
 
+    def allow_for_lag(self, lag_ms: int) -> None:
+        """Require no write of another region than the primary within the lag that the copy admits."""
+        source = self._source
+        since_ns = self._began_ns - lag_ms * MS
+        # While the voting seats move, the primary's own writes have to reach them too.
+        voting = None if source.options.moves_votes else source.facts.primary_region
+        for history in source.histories:
+            if (reading := self._readings.get(history.key)) is not None:
+                late = [write for write in history.writes if write.region != voting and write.acked_ns >= since_ns]
+                self._readings[history.key] = history.without(reading, sum(write.bit for write in late))
+
     def end(self) -> "Period":
         """Note that the copying has ended."""
         source = self._source
