@@ -1,7 +1,8 @@
 """What an operator does to a cluster with a primary region: add regions, and move the voting seats away and back.
 
 Such a plan takes far longer than the clients' operations, and some steps need every member. So each step gets its share
-of the operations. Faults strike at its beginning, and then pause until it is done.
+of the operations: half of it at once, and half when a seat is on its way. Faults strike at the beginning of a step, and
+then pause until it is done.
 """
 
 from collections.abc import Callable, Generator, Iterator
@@ -60,7 +61,8 @@ class Plan:
 
     def _step(self, steps: Steps) -> Steps:
         sim = self._sim
-        sim.ops_allowed = max(sim.ops_allowed, sim.ops + self._share)
+        sim.ops_allowed += sim.ops_for_a_move + self._share // 2
+        sim.ops_for_a_move = self._share // 2
         calm_ns = sim.world.now + FAULTY_NS
         for pause_ns in steps:
             sim.is_calm = sim.world.now >= calm_ns

@@ -107,6 +107,7 @@ class SimulatedCluster:
         self.is_calm = False  # whether faults pause, so that an operator gets on
         self.ops = 0
         self.ops_allowed = NEVER  # clients pause once they have done so many
+        self.ops_for_a_move = 0  # and may do so many more as soon as a seat is on its way
         self.outcomes: Counter[str] = Counter()
         self.unchecked: list[str] = []  # the histories on which the search for an order gave up
         self.excused: Counter[str] = Counter()  # how often the checkers have used each excuse
@@ -300,6 +301,8 @@ class SimulatedCluster:
         """Show `seats` what a node now knows of some partitions, or that it is down."""
         if host.up and host.counts and host.node.cluster.facts.regions != self.facts.regions:
             self._see_facts(host)
+        if self.ops_for_a_move and host.up and host.node.cluster.seats.moving:
+            self.ops_allowed, self.ops_for_a_move = self.ops_allowed + self.ops_for_a_move, 0
         for partition in partitions:
             row = None
             if host.up:
