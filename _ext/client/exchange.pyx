@@ -139,6 +139,7 @@ cdef class Exchange(Steps):
         has_second_try: if the outcome stays unknown, the caller sends a new write, which needs fewer replicas than a
             retry. So this one waits for its quorum only for `QUORUM_WAIT_S`, and as an update not for a silent home.
         is_second_try: this is such a new write. It waits as a retry does, but in a split only for half of that time.
+            If its own outcome is unknown there, it does not wait, because another new write follows.
 
     Raises:
         WriteUncertainError: the request changes something, and its outcome is unknown.
@@ -480,8 +481,8 @@ cdef class Exchange(Steps):
     cdef int await_first_attempt(self) except -1:
         """Wait for the silent node that has the only copy of an update which may have taken effect.
 
-        The other replicas have another update, and no trace of this one. So no retry can succeed. But that node may have
-        taken the first attempt before it fell silent, and starting again could then apply the update twice.
+        The other replicas have another update, and no trace of this one. So no retry can succeed. But that node may
+        have taken the first attempt before it fell silent, and starting again could then apply the update twice.
         """
         self.ticket = self.sequel
         self.sequel.owner = self.owner
@@ -526,6 +527,8 @@ cdef class Exchange(Steps):
             if self.has_second_try:
                 until = min(until, self.unavailable_since + QUORUM_WAIT_S)
             elif self.is_second_try and "cut_off" in failure.details:
+                if self.unknown is not None:
+                    return -1
                 until = min(until, self.unavailable_since + QUORUM_WAIT_S / 2)
         if isinstance(failure, NotReachedError):
             passing = passing or self.choice.rounds < UNREACHED_ROUNDS - 1

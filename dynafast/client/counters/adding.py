@@ -23,6 +23,7 @@ from dynafast.errors import (
 
 UNCONFIRMED = "outcome unknown: the increment counts at most once, so adding it again may count it twice"
 LANE_READ_S = 0.25  # the longest wait for the read of a lane, after which the client opens a new one
+TRIES_MAX = 8  # how often one call sends the same total as a new write
 
 
 @dataclass(slots=True)
@@ -75,7 +76,7 @@ def add_to_lane(call: Call, window: CounterWindow, amount: int, options: Options
             yield Wait(call._deadline, turn)
         if batch.outcome is None and (turn.settled or core.closed):
             is_sender = True
-            yield from _send_with_second_try(call, window, key, batch, options)
+            yield from _send_until_known(call, window, key, batch, options)
     finally:
         if batch.lane is None:  # nothing was sent, so the others continue without this increment
             batch.amounts[place] = 0
@@ -91,20 +92,20 @@ def add_to_lane(call: Call, window: CounterWindow, amount: int, options: Options
     return Added(window, lane, batch.outcome, has_opened=is_sender and lane.number == 1)
 
 
-def _send_with_second_try(
+def _send_until_known(
     call: Call, window: CounterWindow, key: bytes, batch: Increments, options: Options
 ) -> CounterSteps[None]:
-    """Rule 2: if the outcome of a put stays unknown, send the same total as a new write.
+    """Rule 2: whenever the outcome of a put stays unknown, send the same total as a new write.
 
-    The retry of a write needs most of its key's replicas, but a new write needs only any two hosts. Two copies of a
-    total count as one.
+    The retry of a write needs most of its key's replicas, but a new write needs only any two hosts. A second try can
+    be lost as the first one was, so it is followed by another. All copies of a total count as one.
     """
-    try:
-        yield from _send(call, window, key, batch, options)
-    except WriteUncertainError:
-        if batch.outcome is not None or not call.has_time(0.0):
-            raise
-        yield from _send(call, window, key, batch, options)
+    for tries in range(1, TRIES_MAX + 1):
+        try:
+            return (yield from _send(call, window, key, batch, options))
+        except WriteUncertainError:
+            if batch.outcome is not None or not call.has_time(0.0) or tries == TRIES_MAX:
+                raise
 
 
 def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, options: Options) -> CounterSteps[None]:

@@ -15,8 +15,9 @@ waits = showing(f"{INVARIANT}: waits")
 BUGS = {
     "retry-outwaits-split": waits(EVEN, instead(exchange, "QUORUM_WAIT_S", inf)),
     "client-awaits-suspected-node": waits(EVEN, instead(programs._WatchedCore, "is_deserted", lambda *_: False)),
-    "increment-has-no-second-try": showing(f"{INVARIANT}: fails")(
-        EVEN, instead(adding, "_send_with_second_try", adding._send)
+    "increment-has-no-second-try": showing(f"{INVARIANT}: fails")(EVEN, instead(adding, "TRIES_MAX", 1)),
+    "increment-has-no-third-try": Bug(
+        "second-try-goes-across-a-split", expecting("succeeds with two hosts"), instead(adding, "TRIES_MAX", 2)
     ),
     "restart-counts-as-split": Bug(
         "increment-outlasts-a-restart", expecting("outlasts a restart"), instead(Node, "count_cut_off", lambda _node: 1)

@@ -3,6 +3,7 @@
 A call that meets a restart is different: it keeps trying until its timeout.
 """
 
+from itertools import product
 from typing import cast
 
 from dynafast._ext.client.messages import Request
@@ -11,6 +12,7 @@ from dynafast.client.counters.layout import Series
 from dynafast.protocol import Op
 from dynafast.sim.checks.waiting import TIMEOUT_MS, check_split
 from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.world import MS
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
 from dynafast.sim.workloads.programs import Begin, Program, Task
 
@@ -68,6 +70,30 @@ def calls_across_a_split_of_both_regions(cluster: ScenarioCluster) -> None:
 def calls_at_half_of_a_region(cluster: ScenarioCluster) -> None:
     """The clients keep one of their two hosts. An increment tries twice, and both tries must fit into the limit."""
     check_split(cluster.sim, cluster.hosts[-1:], cluster.world.random("calls"), keys=8)
+
+
+@shaped(nodes=4)
+def second_try_goes_across_a_split(cluster: ScenarioCluster) -> None:
+    """A client loses the home of an open lane, and cannot read a quorum. So its second try goes to that home too."""
+    program = Program(cluster.sim, "counting", timeout_ms=TIMEOUT_MS)
+    program.place = program.name
+    for _ in range(2):
+        program.call(lambda call: calls.add(call, COUNTER, 1, {}))
+        cluster.wait(0.2)
+    near = [cluster.holders(COUNTER.items.head)[-1], cluster.others(COUNTER.items.head)[0]]
+    for place, far in product([program.place, *(host.name for host in near)], cluster.besides(*near)):
+        cluster.sim.network.block(place, far.name)
+        cluster.sim.network.block(far.name, place)
+    task = program.spawn(program.calling(lambda call: calls.add(call, COUNTER, 1, {})))
+    cluster.as_soon_as(lambda: program.core.ring is not None and program.core.ring.dead, "the client learns of it")
+    learnt_ns = cluster.world.now
+    cluster.as_soon_as(lambda: task.done, "the call ends")
+    cluster.expect(task.error is None, f"the increment succeeds with two hosts: {task.error}")
+    cluster.expect(cluster.world.now - learnt_ns < 300 * MS, "a lost second try does not wait for its quorum")
+    cluster.heal()
+    cluster.wait(5)
+    value = program.call(lambda call: calls.read(call, COUNTER, {})).value()
+    cluster.expect(value == 3, f"each increment counts once: {value}")
 
 
 def _outlast_a_restart(cluster: ScenarioCluster, begin: Begin) -> Program:
