@@ -354,9 +354,12 @@ class Client(Program):
             return
         items = Items(read.key, atomic=False)
         alike = [one for one in self._keys if one.kind is history.kind and one.key in self.stale]
-        call = _RangeCall(self, {one.key: (one, self.stale[one.key]) for one in alike})
+        shown = {one.key: (one, self.stale[one.key]) for one in alike}
+        call = _RangeCall(self, shown)
         choice = self._wishes.random()
         if history.kind is Kind.SESSION and choice < 0.4:
+            # A history follows a touch by the expiries that a read has shown. The response to a put shows none.
+            call = _RangeCall(self, {key: pair for key, pair in shown.items() if pair[1].expiries})
             ttl = self._session_ttl() * (1 + self._wishes.random())
             yield from self._try("renew", call.renew_page(items, None, ttl=ttl))
         elif history.kind in (Kind.SESSION, Kind.CART) and choice < 0.7:
