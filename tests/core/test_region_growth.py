@@ -3,12 +3,13 @@
 import pytest
 
 from dynafast.core.cluster import identity
+from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import HASH_NAME, Op
 from tests.core.harness import Cluster, Pipe
 from tests.core.members import ask
-from tests.core.primary import add_region, copy_at, grown, increment, open_region, rest, voters_of
-from tests.core.stories import pause, resume, run_ms
+from tests.core.primary import add_region, client_of, copy_at, grown, increment, open_region, rest, voters_of
+from tests.core.stories import damage, held, partition_of, pause, put, resume, run_ms
 
 
 def regions(cluster):
@@ -38,6 +39,30 @@ def test_the_present_nodes_claim_the_new_seats_while_they_serve(count):
     [far] = open_region(cluster, "us", 1)
     assert (increment(far), increment(first)) == (41, 42)
     assert far.name not in voters_of(first)
+
+
+def test_a_corrupt_record_does_not_keep_the_new_seats_vacant():
+    cluster = Cluster(2, partitions=4)
+    put(cluster.client(0), b"key", b"v")
+    assert ask(cluster, 0, Op.ADD_REGION, "us", "eu", False)[0] == Op.OK
+    run_ms(cluster, 2_000)
+    [member] = [one for one in cluster.members if one.node.cluster.view.own[partition_of(cluster, b"key")] == 0b101]
+    damage(member, b"key")
+    client_of(member).ask(Op.GET, b"key", {})
+    rest(cluster)
+    assert len({held(one, b"key") for one in cluster.members}) == 1
+
+
+def test_a_region_is_not_ready_and_has_no_lag_until_it_can_serve_every_partition():
+    cluster, eu, _ = grown(in_us=0)
+    far = cluster.add("far", zone="us")
+    for giver in eu[1:]:
+        pause(cluster, giver)
+    eu[0].node.runner.component(MemberChanges).is_surely_member = lambda: True
+    cluster.run_until(lambda: far.node.serves, limit_ms=60_000)
+    run_ms(cluster, 10_000)
+    row = client_of(eu[0]).ask(Op.STATUS, None)[2]["regions"][1]
+    assert (row["reached"], row["ready"], row["lag_seconds"]) == (1, False, None)
 
 
 def test_a_dry_run_changes_nothing():

@@ -30,7 +30,8 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.reachability import may_seat
 from dynafast.core.repair.corrupt_records import NOBODY
-from dynafast.errors import DynafastError, StoreError
+from dynafast.errors import DynafastError, RefusedError, StoreError
+from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.storage.interface import Batch
 
 STALE_NS = 20_000_000_000  # a consent lapses when the claimant has not asked for it again for this long
@@ -93,6 +94,8 @@ class Claim(BackgroundTask):
         self.runner.after_sync(lambda: connection.reply(id, None))
 
     def _claim(self, connection: Connection, id: int, request: messages.Claim) -> None:
+        if any(self.cluster.facts.replicas <= seat < SEATS_MAX_COUNT for _, seat, _ in request.claims):
+            raise RefusedError(f"{self.cluster.own.name} has not heard of the seat's region yet", code="view-differs")
         claims = self.cluster.seats.from_wire(request.claims)
         self.runner.component(Gossip).check_heard(connection.peer, request.removals)
         cluster = self.cluster
