@@ -438,11 +438,11 @@ cdef class Exchange(Steps):
             if not isinstance(ticket.response, RequestError):
                 raise PeerProtocolError(f"not a response to a {Op(self.request.op).name}")
             self.refuse(ticket.response)
-        elif ticket.handed:
+        elif ticket.handed and (self.effect or ticket.failure is None or not is_unavailable(self.failure)):
             self.failure = ticket.failure or RequestTimeoutError(f"{self.address} did not respond in time")
             if self.effect:
                 self.lose_track()
-        else:                           # it surely had no effect
+        else:                           # it surely had no effect, so an earlier refusal stays the failure
             cause = ticket.failure or self.core.not_handed(ticket)
             if not isinstance(self.failure, RequestError) or isinstance(cause, RequestError):
                 self.failure = cause

@@ -9,6 +9,7 @@ from typing import cast
 from dynafast._ext.client.messages import Request
 from dynafast.client.counters import calls
 from dynafast.client.counters.layout import Series
+from dynafast.errors import UnavailableError
 from dynafast.protocol import Op
 from dynafast.sim.checks.waiting import TIMEOUT_MS, check_split
 from dynafast.sim.machines.host import Host
@@ -72,6 +73,29 @@ def calls_at_half_of_a_region(cluster: ScenarioCluster) -> None:
     check_split(cluster.sim, cluster.hosts[-1:], cluster.world.random("calls"), keys=8)
 
 
+def _cut_off(cluster: ScenarioCluster, program: Program, *near: Host) -> None:
+    for place, far in product([program.place, *(host.name for host in near)], cluster.besides(*near)):
+        cluster.sim.network.block(place, far.name)
+        cluster.sim.network.block(far.name, place)
+
+
+@shaped(nodes=7)
+def read_is_lost_after_a_refusal(cluster: ScenarioCluster) -> None:
+    """The client's only node refuses a read, which is then lost on an old connection. No dead node is dialled then."""
+    program = Program(cluster.sim, "reading", timeout_ms=TIMEOUT_MS)
+    program.place = program.name
+    program.call(lambda call: call.status())
+    for host in cluster.hosts:
+        program.core.link(host.address)
+    program.call(lambda call: call.get(KEY))
+    cluster.wait(0.2)
+    _cut_off(cluster, program, cluster.holders(KEY)[0])
+    cluster.wait(2)
+    task = program.spawn(program.calling(lambda call: call.get(KEY)))
+    cluster.wait(1)
+    cluster.expect(task.done and isinstance(task.error, UnavailableError), f"the read is refused in time: {task.error}")
+
+
 @shaped(nodes=4)
 def second_try_goes_across_a_split(cluster: ScenarioCluster) -> None:
     """A client loses the home of an open lane, and cannot read a quorum. So its second try goes to that home too."""
@@ -81,9 +105,7 @@ def second_try_goes_across_a_split(cluster: ScenarioCluster) -> None:
         program.call(lambda call: calls.add(call, COUNTER, 1, {}))
         cluster.wait(0.2)
     near = [cluster.holders(COUNTER.items.head)[-1], cluster.others(COUNTER.items.head)[0]]
-    for place, far in product([program.place, *(host.name for host in near)], cluster.besides(*near)):
-        cluster.sim.network.block(place, far.name)
-        cluster.sim.network.block(far.name, place)
+    _cut_off(cluster, program, *near)
     task = program.spawn(program.calling(lambda call: calls.add(call, COUNTER, 1, {})))
     cluster.as_soon_as(lambda: program.core.ring is not None and program.core.ring.dead, "the client learns of it")
     learnt_ns = cluster.world.now
