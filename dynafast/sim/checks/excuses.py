@@ -61,8 +61,13 @@ class Excuse(Enum):
         RARE_CASES,
     )
     LOST_REGION = (
-        "The loss of a region loses the writes of ordinary keys that had not left it, including deletes.",
+        "The loss of a region loses the writes of ordinary keys that had not left it, including deletes, but none with"
+        " w=4.",
         "operations/regions.md",
+    )
+    UNHEARD_OPENING = (
+        "An empty region has been opened, and neither the node nor the peers that it reaches have heard of that.",
+        "reference/regions.md",
     )
     # Availability
     MOVED_HINT = "The fallback keeps each write as a hint, up to a limit, and delivers it when the replica returns."
@@ -249,6 +254,11 @@ def for_restored_key(sim: SimulatedCluster, key: bytes, by_ns: int = NEVER) -> E
 def for_unsent_write(sim: SimulatedCluster, write: Write, region: int) -> Excuse | None:
     """Excuse the loss of a write with its *region*, if it was made there and asked for no copy elsewhere."""
     return Excuse.LOST_REGION if write.region == region and write.quorum <= sim.options.replicas else None
+
+
+def for_low_lag(sim: SimulatedCluster, acked_ns: int) -> Excuse | None:
+    """Excuse a lag that does not cover a write, if nodes have taken an open region for empty since that write."""
+    return Excuse.UNHEARD_OPENING if acked_ns <= sim.unheard_opening_ns else None
 
 
 def for_lost_seat(sim: SimulatedCluster, key: bytes, since_ns: int) -> Excuse | None:

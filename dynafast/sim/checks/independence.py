@@ -43,7 +43,7 @@ def check_primary_alone(sim: SimulatedCluster, *, replaces: bool | None = None) 
     """
     sim.histories = []
     rng = sim.world.random("primary alone")
-    clients = _Clients(sim, "a cut between the regions")
+    clients = _PrimaryClients(sim, "a cut between the regions")
     sim.world.run(sim.world.now + rng.randrange(PAUSE_NS))
     outside = [host for host in sim.hosts if host not in _inside(sim)]
     _cut(sim, _inside(sim), outside)
@@ -61,7 +61,7 @@ def check_primary_alone(sim: SimulatedCluster, *, replaces: bool | None = None) 
             host.restart()
         event = "a restart of the primary in a cut"
     sim.wait(partial(_unrest, sim), invariant=INVARIANT)
-    clients = _Clients(sim, event)
+    clients = _PrimaryClients(sim, event)
     sim.world.run(sim.world.now + PAUSE_NS)
     clients.stop()
 
@@ -87,7 +87,7 @@ def _replace(sim: SimulatedCluster, dead: Host, outside: list[Host]) -> None:
 
 
 def _unrest(sim: SimulatedCluster) -> str | None:
-    """Say why the primary has not come to rest, or None."""
+    """Say why the primary has not converged, or None."""
     if sim.changing:
         return "the new machine is not let in"
     inside = _inside(sim)
@@ -102,7 +102,7 @@ def _unrest(sim: SimulatedCluster) -> str | None:
     return None
 
 
-class _Clients:
+class _PrimaryClients:
     """A program and a Redis client in the primary. The program calls every verb, and takes a lock that expires."""
 
     def __init__(self, sim: SimulatedCluster, event: str) -> None:
@@ -132,10 +132,11 @@ class _Clients:
         def take(call: Call) -> CallSteps[object]:
             return call.change(key, "set", b"holder", {"ttl": LEASE_MS}, timeout=None)
 
-        def check(call: Call) -> CallSteps[None]:
+        def check(call: Call) -> CallSteps[object]:
             found = yield from call.change(key, "get", None, {}, timeout=None)
             if found[0] is not None:
                 raise ViolationError(INVARIANT, f"a lock does not expire beside {self._event}")
+            return found
 
         while not self._is_over:
             yield from self._users.call(program, "a lock", take)

@@ -12,6 +12,7 @@ from typing import Any, cast
 
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.errors import CorruptRecordError
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import KeyHistory, ViolationError
 from dynafast.sim.checks.pushes import PushWatch
 from dynafast.sim.checks.writes import Write
@@ -74,7 +75,7 @@ class RegionWatch:
             rows = _rows(host)
             for one in due:
                 detail = _exceeds_lag(host, rows, one.region, one.write.acked_ns)
-                if detail is not None and self._is_on_its_way(one):
+                if detail is not None and self._is_on_its_way(one) and not self._is_excused(one.write.acked_ns):
                     raise ViolationError("lag-is-bound", detail, one.history)
 
     def _check_atomic_lags(self, pushes: PushWatch, hosts: list[Host]) -> None:
@@ -83,8 +84,11 @@ class RegionWatch:
             rows = _rows(host)
             for one in due:
                 detail = _exceeds_lag(host, rows, one.region, one.acked_ns)
-                if detail is not None and pushes.is_on_its_way(one):
+                if detail is not None and pushes.is_on_its_way(one) and not self._is_excused(one.acked_ns):
                     raise ViolationError("lag-is-bound", f"{detail}: version {one.version} of {one.key!r}")
+
+    def _is_excused(self, acked_ns: int) -> bool:
+        return excuses.granted(excuses.for_low_lag(self._sim, acked_ns))
 
     def _note_writes(self) -> None:
         regions = range(self._sim.options.regions)

@@ -62,18 +62,16 @@ def check_reopening(sim: SimulatedCluster, unrest: Unrest) -> None:
 
 def _reopen_primary(sim: SimulatedCluster, zone: str, unrest: Unrest) -> None:
     """Check that the primary takes no seat before it has N hosts, and then all that vote."""
-    for _ in range(sim.options.replicas - 1):
+    # During a procedure, no other operator adds the hosts that the primary lacks.
+    sim.procedures.append(procedure := iter(()))
+    while sim.count_hosts(zone) < sim.options.replicas - 1:
         host = sim.make_host(zone=zone)
-
-        # While a change is in progress, no other operator adds the hosts that the primary lacks.
-        sim.begin_change(host)
         enter(sim, host, None, change=host)
         sim.wait(partial(_is_outside, sim, host), invariant=INVARIANT)
-        sim.begin_change(host)
         sim.world.run(sim.world.now + SECOND)
-        sim.end_change(host)
         if any(host.node.cluster.view.own):
             raise ViolationError(INVARIANT, f"{host.name} takes seats, although the primary has fewer than N hosts")
+    sim.procedures.remove(procedure)
     _join(sim, zone, unrest)
     if voters := [host.name for host in sim.hosts if host.zone != zone and any(host.node.cluster.voters.own)]:
         raise ViolationError(INVARIANT, f"the primary is open again, but {' '.join(voters)} still vote")

@@ -4,6 +4,7 @@ from dynafast.sim.checks.ballots import BallotWatch
 from dynafast.sim.checks.epochs import EpochWatch
 from dynafast.sim.checks.horizon import HorizonWatch
 from dynafast.sim.checks.margin import MarginWatch
+from dynafast.sim.checks.openings import OpeningWatch
 from dynafast.sim.checks.ownership import Ownership
 from dynafast.sim.checks.promises import PromiseWatch
 from dynafast.sim.checks.proposals import ProposalWatch
@@ -36,6 +37,7 @@ class Watches:
             WitnessWatch(sim),
             BallotWatch(),
             self._horizon,
+            OpeningWatch(sim),
         ]
         if self.pushes is not None:
             self.listeners.append(self.pushes)

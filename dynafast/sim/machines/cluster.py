@@ -98,6 +98,7 @@ class SimulatedCluster:
         self.traffic: Traffic | None = None
         self.idle_ns = 0  # how much time the run has skipped
         self.slowed_ns = -1  # requests sent up to this time may be answered late, since a machine was slow
+        self.unheard_opening_ns = -1  # when nodes have last told each other that a region with seats is empty
         self.changing: list[Host] = []  # machines whose membership an operator is changing
         self.procedures: list[Iterator[int]] = []  # series of such changes that an operator has yet to finish
         self.has_accepted_loss = False  # whether an operator has asked for a removal with --accept-loss

@@ -30,8 +30,8 @@ def _increment(cluster: ScenarioCluster, host: Host) -> int:
 
 def _copy_at(cluster: ScenarioCluster, host: Host) -> int:
     """Return the number that a machine has stored."""
-    [record] = states(host, cluster.stored(STORED_KEY), synced=False) or ()
-    return int(register_of(record).value or 0)
+    records = states(host, cluster.stored(STORED_KEY), synced=False) or []
+    return int(register_of(records[0]).value or 0)
 
 
 def _lag_s(cluster: ScenarioCluster, host: Host) -> float:
