@@ -154,12 +154,17 @@ class WitnessWatch:
 
     def _check_receipt(self, request: Served, response: list[Any]) -> None:
         key, options = request.fields[0], request.fields[-1] or {}
-        _, replicas, primaries, *_ = response[4 if request.op is Op.GET else 5]
+        needed, replicas, primaries, *_ = response[4 if request.op is Op.GET else 5]
         is_local = max(options.get(name, 0) for name in ("r", "w", "pr", "pw", "dw")) <= self._sim.options.replicas
         witnesses = self._expect(request, key, primaries, request.host.region if is_local else None)
         hosts = len({witness.label for witness in witnesses})
-        if 0 < hosts < replicas:
-            _fail(request, key, f"{replicas} hosts, but has heard only {hosts}")
+        if 0 < hosts < min(needed, replicas):
+            _fail(request, key, f"{needed} hosts, but has heard only {hosts}")
+
+        # A receipt counts nodes. Two workers of a host both have seats while one hands its own to the other.
+        nodes = len(set(witnesses))
+        if 0 < nodes < replicas:
+            _fail(request, key, f"{replicas} nodes, but has heard only {nodes}")
 
     def _check_agreement(self, request: Served, _response: list[Any]) -> None:
         # A leader may find the outcome of a retry in its memory.
