@@ -149,6 +149,10 @@ class SimulatedCluster:
         facts = self.facts
         if facts.primary is None or not 0 < self.count_hosts(facts.primary) < facts.local_replicas:
             return False
+
+        # While a node leaves, the primary may be closing.
+        if any(host.node.cluster.own.status in (Status.LEAVING, Status.LEFT) for host in self.running):
+            return False
         others = [host for host in self.running if host.region != facts.primary_region]
         return any(any(host.node.cluster.voters.own) for host in others)
 
