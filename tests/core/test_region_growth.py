@@ -142,6 +142,21 @@ def test_the_region_opens_only_once_a_member_that_was_away_has_heard_of_it():
     assert join(first, "us-1") is None
 
 
+def test_a_node_that_has_joined_too_early_moves_to_its_region():
+    cluster = Cluster(3, partitions=4)
+    first = cluster.members[0]
+    first.syncing = False
+    cluster.client(0).send([Op.ADD_REGION, 1, "us", "eu", False])
+    run_ms(cluster, 20)
+    early = cluster.add("early", zone="us")
+    first.syncing = True
+    cluster.run_until(lambda: regions(cluster) == {("eu", "us")})
+    rest(cluster)
+    assert [entry.name for entry in early.node.cluster.local_members()] == ["early"]
+    assert "early" not in voters_of(first)
+    put(client_of(early), b"key", b"v")
+
+
 def test_nodes_still_join_with_the_zones_and_regions_that_the_cluster_had():
     cluster, eu, _ = grown(in_eu=1, in_us=0)
     add_region(cluster, "asia")
