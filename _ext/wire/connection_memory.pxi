@@ -21,7 +21,6 @@ cdef enum:
     NODE_SOFT_MAX = 64 * 1024 * 1024    # the same for all connections; above it, each has one large response at a time
     NODE_HARD_MAX = 256 * 1024 * 1024   # above this, no large response is started
     PARTIAL_MAX = 64 * 1024 * 1024      # bytes of large messages that have arrived in part, on all connections
-    INBOX_MAX = 4 * 1024 * 1024         # bytes of one connection that are read ahead while it waits for the budget
     INPUT_OVERHEAD = 128                # memory of a piece of input in an inbox, besides its bytes
     PART_BYTES = 64 * 1024              # of one part of a large message between nodes
 
@@ -111,8 +110,13 @@ cdef class MemoryAccount:
         return self.reads_ahead()
 
     cdef bint reads_ahead(self) noexcept:
-        """Whether to read although the input cannot be handled now."""
-        return self.waits and self.inbox_bytes < INBOX_MAX and self.stuck + self.out.size <= self.handler.output_max
+        """Whether to read although the input cannot be handled now.
+
+        A request that waits in the socket ages unseen, and is begun too late. So an inbox may grow to the memory that
+        is still free for all of them. That is a half for a single connection, and leaves some for each further one.
+        """
+        cdef bint has_memory = self.inbox_bytes < INBOXES_MAX - self.handler.inbox_bytes
+        return self.waits and has_memory and self.stuck + self.out.size <= self.handler.output_max
 
     cdef int keep(self, const uint8_t *data, Py_ssize_t size) except -1:
         """Add input to the inbox."""

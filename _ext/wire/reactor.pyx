@@ -107,6 +107,7 @@ cdef enum:
     EVENTS = 256                    # of one wake-up
     READ_SIZE = 64 * 1024           # bytes of one recv: some hundred small requests, a few milliseconds of work
     PEER_READS = 16                 # of one wake-up, from each connection with a peer
+    INBOX_READS = 128               # the same for a client that waits, whose input is only copied to its inbox
     NOT_SENT_MAX = 256 * 1024       # bytes of large messages that a small one may find ahead of it in a peer's socket
     ACCEPTS = 64                    # new connections of one wake-up, for each listener
     LARGE_BYTES = 8 * 1024 * 1024   # of large values that one wake-up handles
@@ -208,7 +209,7 @@ cdef class Channel(Watched):
         cdef Connection connection = self.connection
         cdef bint is_peer = connection.role_code == LINK or connection.role_code == PEER
         cdef Py_ssize_t size
-        for _ in range(PEER_READS if is_peer and not self.home.throttled else 1):
+        for _ in range(1 if self.home.throttled else PEER_READS if is_peer else INBOX_READS):
             size = recv(self.fd, self.home.input, READ_SIZE, 0)
             if size < 0:
                 return 0 if errno in (EAGAIN, EINTR) else self.end()
@@ -224,7 +225,9 @@ cdef class Channel(Watched):
                 return 0
             if connection.full and not connection.dirty and not self.wants_input():
                 return self.arm(self.armed & ~<uint32_t>EPOLLIN)    # later, `push` watches for input again
-            if size < READ_SIZE or connection.full or connection.closing:
+            if size < READ_SIZE or connection.closing:
+                break
+            if connection.full if is_peer else not (connection.waits and self.wants_input()):
                 break
         return 0
 

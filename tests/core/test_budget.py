@@ -267,7 +267,7 @@ def test_a_waiting_connection_is_read_ahead_up_to_a_bound(member):
     heavy, piece = exhaust(member), framed(cbor2.dumps([int(Op.GET), 1, bytes(4000), {}])) * 16
     while heavy.connection.may_read():
         heavy.send_raw(piece)
-    assert 4 << 20 <= heavy.connection.inbox_bytes < 5 << 20
+    assert 64 << 20 <= heavy.connection.inbox_bytes < 65 << 20
 
 
 # ---- what is in flight
