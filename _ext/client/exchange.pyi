@@ -8,7 +8,7 @@ from dynafast._ext.client.link import Ticket
 from dynafast._ext.client.messages import Request, Response
 from dynafast.errors import DynafastError
 
-__all__ = ["Batch", "Exchange", "Steps", "Wait", "advance"]
+__all__ = ["Batch", "Exchange", "Steps", "Wait", "advance", "has_silent_home"]
 
 ALWAYS_LISTED: tuple[str, ...]
 
