@@ -140,7 +140,7 @@ class AvailabilityWatch:
             owners = cluster.seats.owners[sim.partition(ATOMIC_PREFIX + key)]
             if all(seat in owners and owners[seat].node in ids for seat in sim.voting_seats):
                 what = f"CHANGE of {key!r} at {process.place}, which reaches all voting seats"
-                judge = partial(self._judge, island, what, sim.world.now, sim.faults.total())
+                judge = partial(self._judge, island, what, sim.world.now, sim.faults.total(), is_atomic=True)
                 fields = [key, "add", 1, key.rjust(16)[-16:], {"timeout": TIMEOUT_MS}]
                 OperatorRequest(sim, process.host, Op.CHANGE, fields, judge)
 
@@ -153,14 +153,25 @@ class AvailabilityWatch:
                 left.remove(partition)
                 yield partition, key
 
-    def _judge(self, island: Island, what: str, asked_ns: int, faults: int, response: list[Any] | None) -> None:
+    def _judge(
+        self,
+        island: Island,
+        what: str,
+        asked_ns: int,
+        faults: int,
+        response: list[Any] | None,
+        *,
+        is_atomic: bool = False,
+    ) -> None:
         """Check the response to a probe, which was sent when so many *faults* had struck."""
         outcome = told(response)
         self.served += outcome == "ok"
         if outcome not in REFUSALS or self._sim.faults.total() > faults:
             return
-        if outcome == "uncertain" and self._had_slow_disk(island, asked_ns):
-            return  # a relay reports the timeout of its replica in this way
+
+        # A relay reports the timeout of its replica as uncertain, and an agreement reports its own as either refusal.
+        if (outcome == "uncertain" or is_atomic) and self._had_slow_disk(island, asked_ns):
+            return
         if island in self._islands() and not self._was_held_up(island, asked_ns):
             raise ViolationError("any-hosts-serve", f"a {what}, has failed: {response}")
 
