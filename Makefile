@@ -1,6 +1,6 @@
-# The commands of this checkout; CONTRIBUTING.md explains them. Needs CPython 3.11 to 3.14, a C compiler and make.
+# The commands of this checkout; CONTRIBUTING.md explains them. Needs CPython 3.14, a C compiler and make.
 
-PYTHON ?= python3
+PYTHON ?= python3.14
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check install --no-compile
@@ -173,10 +173,9 @@ bench-paper: build
 	done
 	$(BENCH) report
 
-# A wheel in dist/ for each of these Pythons that is there; each is installed without a compiler, and used.
-PYTHONS ?= python3.11 python3.12 python3.13 python3.14
+# A wheel in dist/, which is then installed without a compiler, and used.
 wheels:
-	@$(PYTHON) packaging/wheels.py $(PYTHONS)
+	@$(PYTHON) packaging/wheels.py
 
 clean:
 	rm -rf $(VENV) build dist *.egg-info

@@ -212,7 +212,7 @@ class CachedBuild(build_ext):
 
         # Cython would spend a quarter of its time collecting syntax trees that it still needs.
         with ProcessPoolExecutor(JOBS, initializer=gc.set_threshold, initargs=(200_000, 100)) as translators:
-            translators.submit(int).result()  # forks the processes before there are threads
+            translators.submit(int).result()  # starts the fork server before there are threads
             with ThreadPoolExecutor(JOBS) as threads:
                 # The largest first: it takes longest, and the others fit beside it.
                 list(threads.map(compile_one, sorted(extensions, key=lambda extension: -work[extension.name])))
@@ -249,5 +249,5 @@ extensions = [
     if not PREBUILT and (sys.platform == "linux" or not any(map(path.match, LINUX_ONLY)))
 ]
 
-if __name__ == "__main__":  # Cython's worker processes import this file on macOS, and from Python 3.14 on
+if __name__ == "__main__":  # Cython's worker processes import this file
     setup(ext_modules=extensions, cmdclass={"build_ext": CachedBuild})

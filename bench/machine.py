@@ -128,7 +128,7 @@ def pin(pid: int) -> None:
 def compile_c(source: Path, output: Path, *options: str) -> None:
     """Compile one file of C for this machine. Raises LoadError."""
     try:
-        subprocess.run(["cc", "-O2", *options, source, "-o", output], check=True)
+        subprocess.run(["cc", "-std=gnu23", "-O2", *options, source, "-o", output], check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         raise LoadError(f"{source.name} needs a C compiler named cc: {error}") from error
 

@@ -1,6 +1,6 @@
-"""Builds and tests a wheel for each Python that is named: ``make wheels`` runs this.
+"""Builds and tests a wheel for this Python: ``make wheels`` runs this.
 
-The wheels are in dist/ at the end. They run on every Linux whose C library is as new as their names say
+The wheel is in dist/ at the end. It runs on every Linux whose C library is as new as its name says
 (``manylinux_2_28``: glibc 2.28), so a wheel for older systems must be built on one.
 """
 
@@ -40,15 +40,6 @@ def pip(python: object, *words: object, **options: str) -> None:
     run(TOOLS / "python", "-m", "pip", "--python", python, "--quiet", "--disable-pip-version-check", *words, **options)
 
 
-def find(name: str) -> str | None:
-    """Return the path of a Python; None if there is none of that name, or if it does not run."""
-    command = [name, "-c", "import sys; print(sys.executable)"]
-    try:
-        return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
-    except (OSError, subprocess.CalledProcessError):
-        return None
-
-
 def unpack_source() -> Path:
     """Make the source distribution and return the folder it unpacks to. It has no leftovers of other builds."""
     run(TOOLS / "python", "-m", "build", "--sdist", "--outdir", WORK, ROOT)
@@ -82,19 +73,14 @@ def test(python: str, wheel: Path) -> None:
     print(f"{wheel.name}: installed in {installed - begun:.1f} s, put and got in {used - installed:.1f} s", flush=True)
 
 
-def main(names: list[str]) -> None:
-    """Build and test the wheels."""
-    found = [path for name in names if (path := find(name)) is not None]
-    if not found:
-        sys.exit(f"none of these Pythons was found: {' '.join(names)}")
+def main() -> None:
+    """Build and test the wheel."""
     shutil.rmtree(WORK, ignore_errors=True)
     WORK.mkdir(parents=True)
     run(sys.executable, "-m", "venv", TOOLS.parent)
     run(TOOLS / "python", "-m", "pip", "install", "--quiet", "--upgrade", "pip", "build", "auditwheel", "patchelf")
-    source = unpack_source()
-    for python in found:
-        test(python, build(python, source))
+    test(sys.executable, build(sys.executable, unpack_source()))
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()

@@ -18,7 +18,7 @@ jobs:
         stage: [demo, lint, simulator, quick, slow]
     runs-on: ubuntu-24.04
     # Some tests need root, and the programs that .ci/run installs have their Debian names.
-    container: python:3.11-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: make PYTHON=python3.13 wheels
+      - run: make wheels
       - uses: actions/upload-artifact@v4
         with:
           name: wheels-${{ matrix.processor }}

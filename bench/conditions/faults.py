@@ -19,7 +19,6 @@ from pathlib import Path
 from bench.load import LoadError
 from dynafast.load.watch import repeating
 
-CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000  # `os` has them from Python 3.12 on
 STARVED_RUNS_S, STARVED_WAITS_S = 0.03, 0.37
 REFILL_S = 0.1
 
@@ -30,8 +29,10 @@ def isolate() -> None:
     """Give this thread, and the threads and processes that it starts, their own network and their own mounts."""
     if os.geteuid() != 0 or not all(map(shutil.which, ("ip", "tc", "nft"))):
         raise LoadError("injecting faults needs root, and the packages iproute2 and nftables")
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS | CLONE_NEWNET) != 0:
-        raise LoadError(f"cannot create namespaces ({os.strerror(ctypes.get_errno())}): a container must be privileged")
+    try:
+        os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET)
+    except OSError as error:
+        raise LoadError(f"cannot create namespaces ({error.strerror}): a container must be privileged") from error
     _run("mount", "--make-rprivate", "/")
     _run("mount", "--mkdir", "-t", "tmpfs", "none", "/run/netns")  # the names of `ip netns`
     _run("ip", "link", "set", "lo", "up")

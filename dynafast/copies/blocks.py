@@ -8,7 +8,7 @@ May not: trust a file, whatever its checksums.
 
 import os
 import struct
-import sys
+from compression import zstd
 import zlib
 from collections.abc import Iterator
 from typing import Any, BinaryIO
@@ -18,11 +18,6 @@ import xxhash
 from dynafast._ext.codec import dumps, loads
 from dynafast._ext.states import StatePage
 from dynafast.errors import TooLargeError
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 MARK = b"\xffDFBLOCK"
 LEVEL = 1  # a higher one takes much longer and saves little

@@ -220,7 +220,7 @@ def test_client_of_before_a_fork_gives_parent_and_children_the_right_values(clie
     children = []
     for _ in range(4):
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore", DeprecationWarning)  # Python 3.12 warns of a fork beside threads
+            warnings.simplefilter("ignore", DeprecationWarning)  # Python warns of a fork beside threads
             pid = os.fork()
         if not pid:
             status = 99

@@ -9,7 +9,6 @@ from dynafast import AsyncClient
 from tests.client.server import Server
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
 def test_the_client_connects(host):
     async def main(address):

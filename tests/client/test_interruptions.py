@@ -32,8 +32,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 def collector_paused() -> Iterator[None]:
     """Keeps an interruption out of the garbage collector's callbacks (Hypothesis has one) and of finalizers.
 
-    Python ignores an exception that is raised there, so the client would never see it. If a trace function raises
-    it, CPython 3.11 also frees that function and then calls it.
+    Python ignores an exception that is raised there, so the client would never see it.
     """
     gc.disable()
     try:

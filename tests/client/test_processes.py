@@ -41,7 +41,7 @@ class Children:
     def fork(self, work: Callable[[], Any]) -> int:
         """Run *work* in a child of this process, which ends with status 0 unless it raises."""
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore", DeprecationWarning)  # Python 3.12 warns of a fork beside threads
+            warnings.simplefilter("ignore", DeprecationWarning)  # Python warns of a fork beside threads
             pid = os.fork()
         if pid:
             self._running.add(pid)

@@ -133,10 +133,10 @@ def test_a_secret_in_a_plain_dataclass_is_not_stored_as_asterisks():
         as_codec(Box[pydantic.SecretStr]).encode(Box(pydantic.SecretStr("quince")))
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="the statement is new in Python 3.12")
+type Nest[T] = T | Coupon | list[Nest[T]]
+type Json = dict[str, Json] | list[Json] | int
+
+
 def test_a_type_statement_may_contain_itself():
-    names = {"Line": Line, "Coupon": Coupon}
-    exec("type Nest[T] = T | Coupon | list[Nest[T]]", names)
-    assert updated(names["Nest"][Line], [TEA, [SALE]]) == [TEA, [SALE]]
-    exec("type Json = dict[str, Json] | list[Json] | int", names)
-    assert updated(names["Json"], {"a": [1]}) == {"a": [1]}
+    assert updated(Nest[Line], [TEA, [SALE]]) == [TEA, [SALE]]
+    assert updated(Json, {"a": [1]}) == {"a": [1]}

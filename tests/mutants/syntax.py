@@ -156,7 +156,7 @@ def _logical_lines(source: str) -> Iterator[tuple[int, Tokens]]:
             depth -= _closes(kind, text)
             tokens.append(Token(text, line_starts[start[0] - 1] + start[1], line_starts[end[0] - 1] + end[1], depth))
             depth += kind == tokenize.OP and text in OPENING
-            # From Python 3.12 on, an f-string has many tokens. They become one, so that all versions draw alike.
+            # An f-string has many tokens. They become one, so that no mutant changes its parts.
             if tokenize.tok_name[kind] == "FSTRING_END":
                 _join_string(tokens, source)
             elif tokenize.tok_name[kind] == "FSTRING_START":

@@ -12,7 +12,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
-from dynafast._python import NEWEST, OLDEST
+from dynafast._python import REQUIRED
 from tests.cli.backups import s3  # noqa: F401 - a fixture
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
 
@@ -62,8 +62,8 @@ def test_the_lowest_declared_versions_work(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "change",
     [
-        "sys.version_info = (3, 10, 0)",
-        "sys.version_info = (3, 99, 0)",
+        "sys.version_info = (3, 13, 0)",
+        "sys.version_info = (3, 15, 0)",
         "sys.abiflags = 't'",
         "sys.implementation.name = 'pypy'",
     ],
@@ -72,14 +72,15 @@ def test_another_python_is_refused_with_a_reason(script: str, change: str) -> No
     command = [sys.executable, "-S", "-c", PRETEND.format(change=change, script=script)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60)
     assert done.returncode == 1
-    assert "dynafast needs CPython 3.11 to" in done.stderr.splitlines()[-1]
+    assert "dynafast needs CPython 3.14 with" in done.stderr.splitlines()[-1]
 
 
 def test_metadata_and_readme_name_the_same_pythons() -> None:
-    supported = [f"3.{minor}" for minor in range(OLDEST[1], NEWEST[1] + 1)]
+    supported = [f"3.{REQUIRED[1]}"]
     assert list(SpecifierSet(PROJECT["requires-python"]).filter(f"3.{minor}" for minor in range(30))) == supported
     assert re.findall(r"3\.\d+", " ".join(PROJECT["classifiers"])) == supported
-    assert f"{supported[0]} to {supported[-1]}" in (ROOT / "README.md").read_text(encoding="utf-8")
+    assert f"CPython {supported[0]} " in (ROOT / "README.md").read_text(encoding="utf-8")
+    assert (ROOT / ".python-version").read_text().split() == supported
 
 
 def test_nothing_tells_people_to_install_dynafast_from_pypi() -> None:

@@ -90,12 +90,7 @@ class AsyncioLoop:
 
 
 def _has_happy_eyeballs(loop: asyncio.AbstractEventLoop) -> bool:
-    """Whether the loop can try several addresses of a host at once. Otherwise it tries one after the other.
-
-    uvloop cannot. Before Python 3.13.1, asyncio may fail an assertion of its own if a task factory makes eager tasks.
-    """
-    if (3, 12) <= sys.version_info < (3, 13, 1) and loop.get_task_factory() is not None:
-        return False
+    """Whether the loop can try several addresses of a host at once. uvloop tries one after the other."""
     return isinstance(loop, asyncio.BaseEventLoop)
 
 
