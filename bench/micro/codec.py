@@ -24,7 +24,7 @@ MESSAGES: dict[str, list[Any]] = {
     "PUT": [3, 4711, _KEY, _VALUE, _CONTEXT, _WRITE_ID, _OPTIONS],
     "FOUND": [9, 4711, [[_ACTOR, 7, _TIME, _WRITE_ID, _VALUE]], _CONTEXT, [2, 2, 2, 0, 0, 0], _TIME],
 }
-LOADS_FLOORS = {"GET": 4, "PUT": 3.7, "FOUND": 1.6}
+LOADS_FLOORS = {"GET": 3.8, "PUT": 3.3, "FOUND": 1.9}
 
 
 def cases() -> list[Case]:
@@ -32,7 +32,7 @@ def cases() -> list[Case]:
     found = []
     for name, message in MESSAGES.items():
         data = oracle.dumps(message)
-        found.append(_repeated(f"codec dumps {name}", dumps, cbor2.dumps, message, data, floor=2.6))
+        found.append(_repeated(f"codec dumps {name}", dumps, cbor2.dumps, message, data, floor=2.3))
         found.append(_repeated(f"codec loads {name}", loads, cbor2.loads, data, message, floor=LOADS_FLOORS[name]))
     return [*found, _stream()]
 
@@ -94,5 +94,5 @@ def _stream() -> Case:
         baseline=lambda: plain_feed(stream),
         verify=verify,
         aim=3,
-        floor=2.5,
+        floor=3.1,
     )

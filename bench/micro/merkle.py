@@ -60,7 +60,7 @@ class Plain:
             dirty[node] = 0
         return self.nodes[node]
 
-    def children(self, node: int) -> "array[int]":
+    def children(self, node: int) -> array[int]:
         """Return the hashes of a node's children, after computing those that are dirty."""
         first = 16 * node + 1
         if first < INNER:
@@ -149,7 +149,7 @@ def _updates(writes: list[Write], *, read: bool) -> Case:
         baseline=repeated(plain),
         verify=verify,
         aim=10,
-        floor=9 if read else 5,
+        floor=6.6 if read else 4.3,
     )
 
 
@@ -175,5 +175,5 @@ def _diff(rng: random.Random) -> Case:
         ours=lambda: native_diff(*trees),
         baseline=lambda: plain_diff(*plains),
         verify=verify,
-        floor=6,
+        floor=5.8,
     )

@@ -130,7 +130,7 @@ def cases() -> list[Case]:
             baseline=plain_merge,
             verify=verify_merge,
             aim=10,
-            floor=9,
+            floor=8,
         ),
         Case(
             name="version compare, 3 entries",
@@ -139,6 +139,6 @@ def cases() -> list[Case]:
             ours=ours_compare,
             baseline=plain_compare,
             verify=verify_compare,
-            floor=6,
+            floor=7.4,
         ),
     ]

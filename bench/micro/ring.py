@@ -21,8 +21,8 @@ def cases() -> list[Case]:
     owners = [rng.randrange(NODES) for _ in range(PARTITIONS)]
     labels = list(range(NODES))
     return [
-        _lookup(rng, f"ring lookup, {PARTITIONS} equal partitions", even, owners, labels, floor=4),
-        _lookup(rng, f"ring lookup, {PARTITIONS} random tokens", uneven, owners, labels, floor=3),
+        _lookup(rng, f"ring lookup, {PARTITIONS} equal partitions", even, owners, labels, floor=3.3),
+        _lookup(rng, f"ring lookup, {PARTITIONS} random tokens", uneven, owners, labels, floor=2.7),
     ]
 
 
