@@ -1,9 +1,9 @@
 from collections.abc import Container, Iterable, Iterator, Sequence
-from typing import Any, Self, TypeAlias, final
+from typing import Any, Self, final
 
 __all__ = ["StatePage", "merge_runs"]
 
-_Row: TypeAlias = tuple[bytes, int, int, int, Sequence[tuple[int, bytes, int]]]
+type _Row = tuple[bytes, int, int, int, Sequence[tuple[int, bytes, int]]]
 
 @final
 class StatePage:

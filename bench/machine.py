@@ -44,7 +44,7 @@ def _commit() -> str:
     try:
         changed = git("status", "--porcelain", "--", "dynafast", "_ext", "bench", ":!bench/results")
         return git("rev-parse", "--short", "HEAD") + ("-dirty" if changed else "")
-    except (OSError, subprocess.CalledProcessError):  # a source distribution, or no git
+    except OSError, subprocess.CalledProcessError:  # a source distribution, or no git
         return "unknown"
 
 

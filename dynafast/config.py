@@ -274,7 +274,7 @@ OPTIONS = {
 SETTINGS = tuple(OPTIONS)
 
 
-def _check_fields(config: "NodeConfig | ClusterConfig | ClusterWish") -> None:
+def _check_fields(config: NodeConfig | ClusterConfig | ClusterWish) -> None:
     """Raise `ConfigError` unless each field that is set has a valid, parsed value."""
     for field in fields(config):
         value = getattr(config, field.name)
@@ -466,7 +466,7 @@ class Settings:
         redis_port: int = 0,
         count: int | None = None,
         replaced: str | None = None,
-    ) -> "Settings":
+    ) -> Settings:
         """Return the settings of one worker of ``serve --workers``, with a folder, ports and a name of its own.
 
         Args:
@@ -512,7 +512,7 @@ class Settings:
         return json.dumps({name: [item.value, item.source] for name, item in self.sources.items()})
 
     @classmethod
-    def from_json(cls, text: str) -> "Settings":
+    def from_json(cls, text: str) -> Settings:
         """Return the settings that `to_json` wrote."""
         sources = {name: Setting(value=value, source=source) for name, (value, source) in json.loads(text).items()}
         values = {

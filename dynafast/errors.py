@@ -255,7 +255,7 @@ class ConflictError(DynafastError):
         )
         self.values = list(values)
 
-    def about(self, key: bytes, item: bytes | None = None) -> "ConflictError":
+    def about(self, key: bytes, item: bytes | None = None) -> ConflictError:
         """Name the key, or the item of a key, that has the values. Return this error."""
         self.key = key.decode(errors="surrogateescape")
         self.item = None if item is None else item.decode(errors="surrogateescape")

@@ -57,11 +57,11 @@ class ClusterRole(NamedTuple):
         """What orders roles. Checkpoints do not change it."""
         return self.term, self.phase, self.generation
 
-    def holds(self, other: "ClusterRole") -> bool:
+    def holds(self, other: ClusterRole) -> bool:
         """Whether this is *other*, or another checkpoint of it."""
         return self.rank == other.rank and self.nonce == other.nonce
 
-    def merge(self, other: "ClusterRole") -> "ClusterRole":
+    def merge(self, other: ClusterRole) -> ClusterRole:
         """Return the higher of two roles, with the higher horizon and losses of its term."""
         is_newer = other.sequence > self.sequence if self.holds(other) else other.rank > self.rank
         winner = other if is_newer else self

@@ -59,7 +59,7 @@ def claim(token: str | None, name: str) -> str:
 
     try:
         return str(json.loads(base64.urlsafe_b64decode((token or "").split(".")[1] + "=="))[name])
-    except (LookupError, ValueError, TypeError, RecursionError):
+    except LookupError, ValueError, TypeError, RecursionError:
         return ""  # or no node accepts the token
 
 

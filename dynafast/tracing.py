@@ -153,7 +153,7 @@ def _iterate(entries: Iterator[Any], begin: _Span) -> Iterator[Any]:
         yield from entries
 
 
-async def _async_iterate(entries: AsyncGenerator[Any, None], begin: _Span) -> AsyncIterator[Any]:
+async def _async_iterate(entries: AsyncGenerator[Any], begin: _Span) -> AsyncIterator[Any]:
     with begin:
         async with aclosing(entries):  # trio warns of a generator that is left to the garbage collector
             async for entry in entries:

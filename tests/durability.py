@@ -86,7 +86,7 @@ class _Disk:
     unlisted: set[Path] = field(default_factory=set)  # made, but their folder was not synced since
     _in_flight: dict[tuple[int, int], tuple[int, set[Path]]] = field(default_factory=dict)
 
-    def play(self, events: Iterable[Event]) -> "_Disk":
+    def play(self, events: Iterable[Event]) -> _Disk:
         for event in events:
             path = event.path
             if event.kind in ("create", "empty"):

@@ -1,6 +1,6 @@
 from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 from typing_extensions import disjoint_base
 
@@ -10,10 +10,6 @@ from dynafast._ext.client.messages import Done, Found, Response, Written
 
 __all__ = ["Caller"]
 
-_A = TypeVar("_A", bound=Response)
-_F = TypeVar("_F", bound=Found)
-_W = TypeVar("_W", bound=Written)
-
 @disjoint_base
 class Caller:
     _core: Core
@@ -22,25 +18,27 @@ class Caller:
     _resolver: Callable[[list[bytes]], bytes] | None
     def __init__(self, core: Core, owner: Any, resolver: Callable[[list[bytes]], bytes] | None = None) -> None: ...
     def _limit(self, timeout: float | timedelta | None) -> None: ...
-    def _reading(self, result: type[_F], key: bytes | str, options: dict[str, object]) -> Exchange[_F]: ...
-    def _writing(
+    def _reading[F: Found](self, result: type[F], key: bytes | str, options: dict[str, object]) -> Exchange[F]: ...
+    def _writing[W: Written](
         self,
-        result: type[_W],
+        result: type[W],
         key: bytes | str,
         value: bytes | str | None,
         context: bytes | None,
         options: dict[str, object],
         id: bytes | None,
-    ) -> Exchange[_W]: ...
+    ) -> Exchange[W]: ...
     def _changing(
         self, key: bytes | str, action: str, argument: object, options: dict[str, object], id: bytes | None = None
     ) -> Exchange[Done]: ...
     def reading_for_update(self, key: bytes | str) -> Exchange[Done]: ...
     def reading_range(self, key: bytes, options: dict[str, object]) -> Exchange[Done]: ...
-    def _together(self, begin: Callable[..., Exchange[_A]], requests: Iterable[tuple[Any, ...]]) -> Batch[_A]: ...
-    def _writing_all(
+    def _together[A: Response](
+        self, begin: Callable[..., Exchange[A]], requests: Iterable[tuple[Any, ...]]
+    ) -> Batch[A]: ...
+    def _writing_all[W: Written](
         self,
-        result: type[_W],
+        result: type[W],
         writes: Sequence[tuple[bytes, bytes | None, bytes | None]],
         options: dict[str, object],
-    ) -> Batch[_W]: ...
+    ) -> Batch[W]: ...

@@ -1,9 +1,7 @@
 from collections.abc import Callable
-from typing import Any, TypeVar, final
+from typing import Any, final
 
 __all__ = ["DeliveredTags", "are_states", "changes_of"]
-
-_Change = TypeVar("_Change")
 
 @final
 class DeliveredTags:
@@ -15,10 +13,10 @@ class DeliveredTags:
     ) -> list[tuple[bytes, list[Any]]]: ...
 
 def are_states(states: list[Any]) -> bool: ...
-def changes_of(
+def changes_of[Change](
     states: list[tuple[bytes, list[Any]]],
     cursor: bytes,
-    change: type[_Change],
+    change: type[Change],
     version: type,
-    change_of: Callable[[bytes, list[Any], bytes], _Change],
-) -> list[_Change]: ...
+    change_of: Callable[[bytes, list[Any], bytes], Change],
+) -> list[Change]: ...

@@ -1,6 +1,6 @@
 from collections.abc import Callable, Collection, Sequence
 from random import Random
-from typing import Any, TypeAlias, TypeGuard, final
+from typing import Any, TypeGuard, final
 
 from typing_extensions import disjoint_base
 
@@ -49,7 +49,7 @@ class Turn:
     settled: bool
     def __new__(cls, owner: object) -> Turn: ...
 
-_Effect: TypeAlias = Open | Send | Close | Wake
+type _Effect = Open | Send | Close | Wake
 
 @disjoint_base
 class Core:

@@ -1,5 +1,5 @@
 from collections.abc import Callable, Generator
-from typing import Any, Generic, Self, TypeVar, final
+from typing import Any, Self, final
 
 from typing_extensions import disjoint_base
 
@@ -9,15 +9,12 @@ from dynafast._ext.client.limiter import Slot
 
 __all__ = ["Dispatcher", "Running"]
 
-_Call = TypeVar("_Call")
-_T = TypeVar("_T")
-
 @final
 class Running(Slot):
     def cancel(self) -> None: ...
 
 @disjoint_base
-class Dispatcher(Generic[_Call]):
+class Dispatcher[Call]:
     _core: Core
     _loop: Any
     def __class_getitem__(cls, _call: object) -> type[Self]: ...
@@ -26,11 +23,11 @@ class Dispatcher(Generic[_Call]):
     ) -> None: ...
     def start(
         self,
-        begin: Callable[[_Call], Generator[Any, Any, Any] | Steps[Any]],
+        begin: Callable[[Call], Generator[Any, Any, Any] | Steps[Any]],
         done: Callable[[Any, BaseException | None], object],
         size: int = 0,
     ) -> Running: ...
-    async def run(self, begin: Callable[[_Call], Generator[Any, Any, _T] | Steps[_T]], *, size: int = 0) -> _T: ...
+    async def run[T](self, begin: Callable[[Call], Generator[Any, Any, T] | Steps[T]], *, size: int = 0) -> T: ...
     def _close(self) -> None: ...
     def _reopen(self) -> None: ...
     def _turn(self) -> None: ...

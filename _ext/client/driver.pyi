@@ -1,5 +1,5 @@
 from collections.abc import Callable, Generator
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from typing_extensions import disjoint_base
 
@@ -8,14 +8,11 @@ from dynafast._ext.client.exchange import Steps
 
 __all__ = ["IDLE_S", "RECEIVE_S", "Driver"]
 
-_Call = TypeVar("_Call")
-_T = TypeVar("_T")
-
 IDLE_S: float
 RECEIVE_S: float
 
 @disjoint_base
-class Driver(Generic[_Call]):
+class Driver[Call]:
     _core: Core
     _resolver: Callable[[list[bytes]], bytes] | None
     _wires: Any
@@ -26,4 +23,4 @@ class Driver(Generic[_Call]):
     def _begin(self, wires: Any) -> None: ...
     def _close(self) -> None: ...
     def _locked(self, function: Callable[[], object]) -> None: ...
-    def run(self, begin: Callable[[_Call], Generator[Any, Any, _T] | Steps[_T]], *, size: int = 0) -> _T: ...
+    def run[T](self, begin: Callable[[Call], Generator[Any, Any, T] | Steps[T]], *, size: int = 0) -> T: ...

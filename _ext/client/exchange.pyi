@@ -1,5 +1,5 @@
 from collections.abc import Generator, Sequence
-from typing import Any, Generic, Self, TypeVar, final
+from typing import Any, Self, final
 
 from typing_extensions import disjoint_base
 
@@ -12,11 +12,6 @@ __all__ = ["Batch", "Exchange", "Steps", "Wait", "advance", "has_silent_home"]
 
 ALWAYS_LISTED: tuple[str, ...]
 
-_A = TypeVar("_A", bound=Response)
-_R = TypeVar("_R", covariant=True)
-_S = TypeVar("_S")
-_T = TypeVar("_T")
-
 @disjoint_base
 class Wait:
     until: float
@@ -27,14 +22,14 @@ class Wait:
     def left_s(self, core: Core) -> float: ...
 
 @disjoint_base
-class Steps(Wait, Generic[_R]):
+class Steps[R](Wait):
     @classmethod
     def __class_getitem__(cls, _answer: object) -> type[Self]: ...
-    def __iter__(self) -> Generator[Wait, Any, _R]: ...
+    def __iter__(self) -> Generator[Wait, Any, R]: ...
     def close(self) -> None: ...
 
 @final
-class Exchange(Steps[_A]):
+class Exchange[A: Response](Steps[A]):
     has_second_try: bool
     is_second_try: bool
     def __init__(
@@ -51,8 +46,8 @@ class Exchange(Steps[_A]):
     ) -> None: ...
 
 @final
-class Batch(Steps[list[_A | DynafastError]]):
-    def __init__(self, core: Core, exchanges: Sequence[Exchange[_A] | DynafastError]) -> None: ...
+class Batch[A: Response](Steps[list[A | DynafastError]]):
+    def __init__(self, core: Core, exchanges: Sequence[Exchange[A] | DynafastError]) -> None: ...
 
 def has_silent_home(core: Core, key: bytes) -> bool: ...
-def advance(steps: Generator[_S, Any, _T] | Steps[_T]) -> _S | Wait | _T: ...
+def advance[S, T](steps: Generator[S, Any, T] | Steps[T]) -> S | Wait | T: ...

@@ -1,12 +1,10 @@
-from typing import Self, TypeVar, final
+from typing import Self, final
 
 from typing_extensions import disjoint_base
 
 from dynafast.errors import NotReachedError
 
 __all__ = ["CALLS_MAX_BYTES", "CALLS_MAX_COUNT", "Limiter", "Slot"]
-
-_S = TypeVar("_S", bound=Slot)
 
 CALLS_MAX_COUNT: int
 CALLS_MAX_BYTES: int
@@ -22,4 +20,4 @@ class Limiter:
     def __init__(self, patience_s: float) -> None: ...
     def enter(self, slot: Slot, now: float) -> None: ...
     def resume(self, slot: Slot) -> None: ...
-    def leave(self, slot: _S, now: float, succeeded: bool) -> list[_S]: ...
+    def leave[S: Slot](self, slot: S, now: float, succeeded: bool) -> list[S]: ...

@@ -1,13 +1,12 @@
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeAlias, TypeVar, final
+from typing import Any, final
 
 from typing_extensions import disjoint_base
 
 __all__ = ["Done", "Found", "Receipted", "Request", "Response", "Written", "hello", "read_hello", "read_listed"]
 
-_Found = TypeVar("_Found", bound=Found)
-_Row: TypeAlias = tuple[int, int, int, bytes, bytes, int]
-_Receipt: TypeAlias = tuple[int, int, int, int, int, bool, bool]
+type _Row = tuple[int, int, int, bytes, bytes, int]
+type _Receipt = tuple[int, int, int, int, int, bool, bool]
 
 @final
 class Request:
@@ -75,6 +74,6 @@ class Written(Receipted):
 
 def hello(cluster: bytes | None, token: str | None) -> list[Any]: ...
 def read_hello(item: list[Any]) -> tuple[bytes, int, int]: ...
-def read_listed(
-    rows: list[Any], kind: type[_Found], receipt: Sequence[Any], resolver: Callable[[list[bytes]], bytes] | None
-) -> list[tuple[bytes, _Found]]: ...
+def read_listed[FoundT: Found](
+    rows: list[Any], kind: type[FoundT], receipt: Sequence[Any], resolver: Callable[[list[bytes]], bytes] | None
+) -> list[tuple[bytes, FoundT]]: ...

@@ -1,5 +1,5 @@
 from collections.abc import Iterable
-from typing import TypeAlias, final
+from typing import final
 
 EQUAL: int
 BEFORE: int
@@ -9,7 +9,7 @@ CONTEXT_MAX_COUNT: int
 NEVER: int
 REPLACED_MAX_COUNT: int
 
-_Version: TypeAlias = (
+type _Version = (
     tuple[int, int, int, bytes, bytes | None]
     | tuple[int, int, int, bytes, bytes | None, Iterable[int]]
     | tuple[int, int, int, bytes, bytes | None, Iterable[int], int]

@@ -2,9 +2,7 @@
 
 from collections.abc import Collection, Generator, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeAlias, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any, NamedTuple
 
 
 class Address(NamedTuple):
@@ -99,7 +97,7 @@ class Together:
     "First" goes by the order of *operations*. An error never cancels the others.
     """
 
-    operations: "list[Operation[Any]]"
+    operations: list[Operation[Any]]
 
 
 @dataclass(slots=True)
@@ -110,7 +108,7 @@ class InTurn:
     """
 
     address: Address
-    operation: "Operation[Any]"
+    operation: Operation[Any]
 
 
 @dataclass(slots=True)
@@ -123,9 +121,9 @@ class Start:
         items: an `InTurn` for one of these waits until the operation has ended.
     """
 
-    operation: "Operation[Any]"
+    operation: Operation[Any]
     items: Collection[Address] = ()
 
 
-Step: TypeAlias = Read | Write | ReadRange | ReadAll | Follow | Pause | Together | InTurn | Start
-Operation: TypeAlias = Generator[Step, Any, _T]
+type Step = Read | Write | ReadRange | ReadAll | Follow | Pause | Together | InTurn | Start
+type Operation[T] = Generator[Step, Any, T]

@@ -4,7 +4,6 @@ Each fault lasts for a ``with`` block. Those of networks and disks need root, ip
 first, so that they affect no other program, and leave nothing behind if the benchmark is killed.
 """
 
-import ctypes
 import errno
 import os
 import shutil

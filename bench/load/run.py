@@ -48,7 +48,7 @@ class Result(GeneratorResult):
             ],
         }
 
-    def must_be_right(self, *, what: str = "the load") -> "Result":
+    def must_be_right(self, *, what: str = "the load") -> Result:
         """Return self. Raises `LoadError` if a request has failed or an answer was wrong."""
         if self.failed:
             raise LoadError(f"{what}: {self.failed} of {self.failed + self.done} requests failed: {self.errors}")

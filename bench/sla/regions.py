@@ -14,7 +14,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from statistics import median
-from typing import TypeVar
 
 from bench.cost.counters import row
 from bench.output import save, table
@@ -29,13 +28,12 @@ WRITES_PER_S = 500
 VALUE = bytes(1000)
 
 Latencies = dict[str, list[float]]  # of each kind of call, in milliseconds
-_T = TypeVar("_T")
 
 
 def visit(client: Client, user: str, latencies: Latencies) -> None:
     """Make the calls of one visitor of a shop."""
 
-    def timed(name: str, call: Callable[[], _T]) -> _T:
+    def timed[T](name: str, call: Callable[[], T]) -> T:
         began = time.perf_counter()
         result = call()
         latencies[name].append(1000 * (time.perf_counter() - began))

@@ -134,4 +134,4 @@ class Threads:
         await self._client.sorted_map(f"thread/{thread}").put(f"{post:012}", value_of(str(post), POST_SIZE))
 
 
-APPLICATIONS: dict[str, type[Shop] | type[Threads]] = {"shop": Shop, "e": Threads}
+APPLICATIONS: dict[str, type[Shop | Threads]] = {"shop": Shop, "e": Threads}

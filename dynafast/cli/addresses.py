@@ -1,7 +1,7 @@
 """Options that take addresses. A command uses all that it is given, or says which it leaves out."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -10,9 +10,6 @@ from dynafast.address import DEFAULT_ADDRESS, parse_address, split_addresses
 from dynafast.cli.output import warn
 from dynafast.client.secure import SCHEME
 from dynafast.errors import NotReachedError, RequestTimeoutError
-
-Function = TypeVar("Function", bound=Callable[..., object])
-_T = TypeVar("_T")
 
 # Keys of `click.Context.meta`, each followed by the name of a repeated option.
 LAST = "dynafast.last"  # the addresses in its last value
@@ -26,7 +23,9 @@ def all_addresses(ctx: click.Context, param: click.Parameter, texts: Sequence[st
     return tuple(dict.fromkeys(address for text in texts for address in split_addresses(text)))
 
 
-def nodes_option(name: str, cluster: str, **settings: Any) -> Callable[[Function], Function]:
+def nodes_option[Function: Callable[..., object]](
+    name: str, cluster: str, **settings: Any
+) -> Callable[[Function], Function]:
     """Return an option that names nodes of a cluster. The command must pass them to `check_nodes`."""
     variable = f"DYNAFAST_{name.upper()}"
     return click.option(
@@ -40,7 +39,7 @@ def nodes_option(name: str, cluster: str, **settings: Any) -> Callable[[Function
     )
 
 
-def at_option(command: Function) -> Function:
+def at_option[Function: Callable[..., object]](command: Function) -> Function:
     """Give a command the option ``--at``."""
     return nodes_option("at", "the cluster", default=[str(DEFAULT_ADDRESS)], show_default=True)(command)
 
@@ -51,7 +50,7 @@ def check_nodes(option: str, addresses: Sequence[str]) -> None:
         parse_address(address.removeprefix(SCHEME), setting=option)
 
 
-def first_response(addresses: Sequence[str], ask: Callable[..., _T], **arguments: object) -> _T:
+def first_response[T](addresses: Sequence[str], ask: Callable[..., T], **arguments: object) -> T:
     """Call *ask* with each address as its argument ``at``, until a node responds.
 
     A node that fails is reported once. For the rest of the command, it is asked last.
@@ -63,7 +62,7 @@ def first_response(addresses: Sequence[str], ask: Callable[..., _T], **arguments
     for address in others:
         try:
             return ask(at=address, **arguments)
-        except (NotReachedError, RequestTimeoutError):
+        except NotReachedError, RequestTimeoutError:
             if address not in failed:
                 warn(f"{address} does not respond: asking the next node of --at")
             failed.add(address)

@@ -3,7 +3,7 @@
 import base64
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -25,7 +25,6 @@ from dynafast.cli.listing import scan_keys
 from dynafast.cli.main import Exit
 from dynafast.cli.options import (
     QUORUM,
-    Function,
     as_bytes,
     bound_options,
     context_text,
@@ -106,7 +105,7 @@ def _overwrite_command(item: bytes | None) -> str:
     return cluster_command("put", "--overwrite", Blank("KEY"), Blank("VALUE"), *selection)
 
 
-def write_options(command: Function) -> Function:
+def write_options[Function: Callable[..., object]](command: Function) -> Function:
     """Give a command that writes the options for how many replicas of which kind must store the write."""
     options = (
         click.option("--w", type=QUORUM, help="Replicas that must store the write. Default: the cluster's W."),
@@ -119,12 +118,12 @@ def write_options(command: Function) -> Function:
     return command
 
 
-def read_options(command: Function) -> Function:
+def read_options[Function: Callable[..., object]](command: Function) -> Function:
     """Give a command that reads the options for how many replicas of which kind must respond."""
     return _r_option(_pr_option(_sloppy_option(command)))
 
 
-def quorum_options(command: Function) -> Function:
+def quorum_options[Function: Callable[..., object]](command: Function) -> Function:
     """Give a command the quorums of both reads and writes."""
     return _r_option(_pr_option(write_options(command)))
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from dynafast.address import Address, parse_address
-from dynafast.cli.addresses import Function, at_option
+from dynafast.cli.addresses import at_option
 from dynafast.cli.main import Exit
 
 
@@ -15,7 +15,7 @@ def _listen(_ctx: click.Context, _param: click.Parameter, address: str) -> Addre
     return parse_address(address, setting="--listen", port_min=0)
 
 
-def server_options(listen: str) -> Callable[[Function], Function]:
+def server_options[Function: Callable[..., object]](listen: str) -> Callable[[Function], Function]:
     """Give a command the options that say where the cluster is, where to listen (*listen*), and who gets in."""
     options = [
         at_option,

@@ -49,7 +49,7 @@ def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     try:
         name = codecs.lookup(value).name
         b"\xff".decode(name, errors="replace")  # fails for codecs such as hex and idna
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise click.BadParameter(f"{value!r} is not a text encoding, such as cp1252, shift_jis or utf-16") from None
     return "utf-8-sig" if name == "utf-8" else name
 

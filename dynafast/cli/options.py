@@ -12,7 +12,6 @@ import click
 
 from dynafast import Client
 from dynafast.cli.addresses import CHOSEN, LAST, at_option, check_nodes
-from dynafast.cli.addresses import Function as Function
 from dynafast.cli.durations import Duration
 from dynafast.cli.output import JSON
 from dynafast.cli.region_notice import telling_of_regions
@@ -34,7 +33,7 @@ key_argument = click.argument("key", callback=as_bytes)
 optional_key_argument = click.argument("key", callback=as_bytes, required=False)
 
 
-def bound_options(command: Function) -> Function:
+def bound_options[Function: Callable[..., object]](command: Function) -> Function:
     """Give a command the options ``--start`` and ``--stop`` of a range of items."""
     start = click.option("--start", metavar="NAME", callback=as_bytes, help="Only items from this name on.")
     stop = click.option("--stop", metavar="NAME", callback=as_bytes, help="Only items before this name.")
@@ -55,12 +54,12 @@ rate_option = click.option(
 )
 
 
-def node_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
+def node_options[Function: Callable[..., object]](*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
     """Give a command the options ``--at`` and those of `connection_options`."""
     return lambda command: at_option(connection_options(timeout_s=timeout_s)(command))
 
 
-def connection_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
+def connection_options[Function: Callable[..., object]](*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
     """Give a command the options ``--ca``, ``--token`` and ``--timeout``, whose default is *timeout_s*."""
     timeout = click.option(
         "--timeout",
@@ -74,7 +73,7 @@ def connection_options(*, timeout_s: float = 5.0) -> Callable[[Function], Functi
     return lambda command: timeout(ca(token(command)))
 
 
-def _key_option(name: str, form: str, what: str) -> Callable[[Function], Function]:
+def _key_option[Function: Callable[..., object]](name: str, form: str, what: str) -> Callable[[Function], Function]:
     """Return an option for clusters with keys. It is kept for `open_client`, so that no command has to pass it on."""
     variable = f"DYNAFAST_{name.upper()}"
 
@@ -172,7 +171,7 @@ def parse_context(text: str | None) -> bytes | None:
         return None
     try:
         context = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         context = b""
     if not context or context_text(context) != text:
         raise BadContextError("invalid context: pass one that get --json printed")

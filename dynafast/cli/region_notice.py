@@ -38,7 +38,7 @@ def telling_of_regions(client: Client, command: str | None) -> Iterator[None]:
     threading.Thread(target=notice.watch, name="dynafast-regions", daemon=True).start()
     try:
         yield
-    except (RefusedError, UnavailableError):
+    except RefusedError, UnavailableError:
         notice.look()
         raise
     finally:

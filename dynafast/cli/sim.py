@@ -315,7 +315,7 @@ def _fresh(minutes: float) -> Iterator[int]:
 
 
 def _many(
-    run: "partial[Result]",
+    run: partial[Result],
     seeds: Iterator[int],
     faults: str,
     broken: frozenset[str],

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from dynafast.cli.output import warn
 from dynafast.errors import NotReachedError, RequestError
@@ -12,10 +11,8 @@ CHANGE_S = 30.0  # the permit of an abandoned change blocks others for 10 s, and
 PAUSE_S = 0.2
 TELL_S = 10.0
 
-_T = TypeVar("_T")
 
-
-def poll(ask: Callable[[], _T], timeout: float) -> _T:
+def poll[T](ask: Callable[[], T], timeout: float) -> T:
     """Call *ask*. If nodes are slow or restarting, keep trying for *timeout* seconds after the first failure."""
     deadline = None
     while True:

@@ -6,7 +6,7 @@ from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
 from dynafast._ext.client.core import Core
@@ -31,8 +31,6 @@ from dynafast.errors import DynafastError
 
 if TYPE_CHECKING:
     from dynafast.client.counters.aio import AsyncCounter
-
-_T = TypeVar("_T")
 
 
 class AsyncClient(AsyncLifecycle):
@@ -540,7 +538,7 @@ class AsyncClient(AsyncLifecycle):
         """
         return AsyncSortedMap(key, self._run, ttl, overwrite=overwrite)
 
-    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> "AsyncCounter":
+    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> AsyncCounter:
         """Return the counter of *key*, which takes increments wherever a put is possible. This sends no request.
 
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of
@@ -562,29 +560,29 @@ class AsyncClient(AsyncLifecycle):
         return async_entries(self._run, partial(Call.item_page, prefix=prefix, atomic=False, r=r, timeout=timeout))
 
     @overload
-    def typed(
+    def typed[T](
         self,
         prefix: bytes | str,
-        codec: type[_T] | Codec[_T],
+        codec: type[T] | Codec[T],
         *,
-        resolver: Callable[[list[_T]], _T] | None = None,
+        resolver: Callable[[list[T]], T] | None = None,
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
-    ) -> AsyncTypedView[_T]: ...
+    ) -> AsyncTypedView[T]: ...
     @overload
-    def typed(  # for overloaded resolvers such as `max`, from which type checkers would infer `object`
+    def typed[T](  # for overloaded resolvers such as `max`, from which type checkers would infer `object`
         self,
         prefix: bytes | str,
-        codec: type[_T] | Codec[_T],
+        codec: type[T] | Codec[T],
         *,
         resolver: Callable[[Iterable[Any]], Any],
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
-    ) -> AsyncTypedView[_T]: ...
+    ) -> AsyncTypedView[T]: ...
     @overload
     def typed(
         self,

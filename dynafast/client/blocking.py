@@ -7,7 +7,7 @@ from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
 from dynafast._ext.client.core import Core
@@ -32,8 +32,6 @@ from dynafast.errors import DynafastError
 
 if TYPE_CHECKING:
     from dynafast.client.counters.blocking import Counter
-
-_T = TypeVar("_T")
 
 
 class Client(Lifecycle):
@@ -536,7 +534,7 @@ class Client(Lifecycle):
         """
         return SortedMap(key, self._run, ttl, overwrite=overwrite)
 
-    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> "Counter":
+    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> Counter:
         """Return the counter of *key*, which takes increments wherever a put is possible. This sends no request.
 
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of
@@ -558,29 +556,29 @@ class Client(Lifecycle):
         return entries(self._run, partial(Call.item_page, prefix=prefix, atomic=False, r=r, timeout=timeout))
 
     @overload
-    def typed(
+    def typed[T](
         self,
         prefix: bytes | str,
-        codec: type[_T] | Codec[_T],
+        codec: type[T] | Codec[T],
         *,
-        resolver: Callable[[list[_T]], _T] | None = None,
+        resolver: Callable[[list[T]], T] | None = None,
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
-    ) -> TypedView[_T]: ...
+    ) -> TypedView[T]: ...
     @overload
-    def typed(  # for overloaded resolvers such as `max`, from which type checkers would infer `object`
+    def typed[T](  # for overloaded resolvers such as `max`, from which type checkers would infer `object`
         self,
         prefix: bytes | str,
-        codec: type[_T] | Codec[_T],
+        codec: type[T] | Codec[T],
         *,
         resolver: Callable[[Iterable[Any]], Any],
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
         strict: bool = False,
         **defaults: Unpack[Quorums],
-    ) -> TypedView[_T]: ...
+    ) -> TypedView[T]: ...
     @overload
     def typed(
         self,

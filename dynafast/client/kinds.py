@@ -48,7 +48,7 @@ class Space(Enum):
     OTHER_DATABASES = auto()
 
     @staticmethod
-    def of(*, atomic: bool, items: bool, database: int = 0) -> "Space":
+    def of(*, atomic: bool, items: bool, database: int = 0) -> Space:
         """Return the space of a key or an item."""
         if database:
             return Space.OTHER_DATABASES

@@ -2,31 +2,29 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from dynafast.client.calls import Call, CallSteps
 
-_T = TypeVar("_T")
-
 # Takes a `Call` and the keyword ``cursor``. Returns some entries, and the cursor for the rest, or None.
-ReadsPage = Callable[..., CallSteps[tuple[Sequence[_T], bytes | None]]]
+type ReadsPage[T] = Callable[..., CallSteps[tuple[Sequence[T], bytes | None]]]
 
 
 class Runs(Protocol):
     """Runs one call of a blocking client."""
 
-    def __call__(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T:
+    def __call__[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> T:
         """Return the result of the call. *size*: bytes of its values."""
 
 
 class AsyncRuns(Protocol):
     """Runs one call of an asynchronous client."""
 
-    def __call__(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> Awaitable[_T]:
+    def __call__[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> Awaitable[T]:
         """Return the result of the call. *size*: bytes of its values."""
 
 
-def entries(run: Runs, read_page: ReadsPage[_T], *, size: int = 0) -> Iterator[_T]:
+def entries[T](run: Runs, read_page: ReadsPage[T], *, size: int = 0) -> Iterator[T]:
     """Yield the entries of all pages. Each page is one call of that *size*."""
     cursor = None
     while True:
@@ -36,7 +34,7 @@ def entries(run: Runs, read_page: ReadsPage[_T], *, size: int = 0) -> Iterator[_
             return
 
 
-async def async_entries(run: AsyncRuns, read_page: ReadsPage[_T], *, size: int = 0) -> AsyncIterator[_T]:
+async def async_entries[T](run: AsyncRuns, read_page: ReadsPage[T], *, size: int = 0) -> AsyncIterator[T]:
     """Yield the entries of all pages. Each page is one call of that *size*."""
     cursor = None
     while True:

@@ -8,7 +8,7 @@ has seen; a put with that context replaces it. A *receipt* says how many replica
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, ClassVar, Generic, Literal, NamedTuple, Self, SupportsIndex, TypeVar
+from typing import Any, ClassVar, Literal, NamedTuple, Self, SupportsIndex
 
 from dynafast._ext.client.messages import Found, Written
 from dynafast._ext.clock import to_seconds
@@ -17,7 +17,6 @@ from dynafast.wording import count_text
 
 Resolver = Callable[[list[bytes]], bytes]
 Restored = Literal["written", "left", "deleted"]  # what `Client.restore_many` did with a key
-_T = TypeVar("_T")
 
 REPR_SIZE = 60  # bytes of a value that the `repr` of a result shows
 REPR_COUNT = 3  # values of a list that it shows
@@ -38,7 +37,7 @@ def short_values(values: Sequence[bytes]) -> str:
     return f"[{', '.join(shown)}]"
 
 
-def _marks(receipt: "Receipt") -> str:
+def _marks(receipt: Receipt) -> str:
     """Return the words for a `repr` that say if a result rests on less than a strict quorum."""
     return ", sloppy" * receipt.sloppy + ", degraded" * receipt.degraded
 
@@ -82,7 +81,7 @@ class AtomicValue(NamedTuple):
         return f"AtomicValue(value={short_value(self.value)}, version={self.version}, expires={self.expires})"
 
 
-class Page(NamedTuple, Generic[_T]):
+class Page[T](NamedTuple):
     """One page of a range of items.
 
     Attributes:
@@ -90,7 +89,7 @@ class Page(NamedTuple, Generic[_T]):
         cursor: pass it to the call for the next page; None: the range has no more items.
     """
 
-    items: list[_T]
+    items: list[T]
     cursor: bytes | None
 
     def __repr__(self) -> str:
@@ -109,14 +108,14 @@ class Page(NamedTuple, Generic[_T]):
         return False
 
 
-class SloppyPage(Page[_T]):
+class SloppyPage[T](Page[T]):
     """A page without a strict quorum. Its marks are not fields, because programs unpack pages."""
 
     sloppy = False
     degraded = False
 
 
-def marked_page(items: list[_T], cursor: bytes | None, *, sloppy: bool, degraded: bool) -> Page[_T]:
+def marked_page[T](items: list[T], cursor: bytes | None, *, sloppy: bool, degraded: bool) -> Page[T]:
     """Return a page with these fields and marks."""
     if not (sloppy or degraded):
         return Page(items, cursor)
@@ -159,7 +158,7 @@ class DegradedReceipt(Receipt):
     degraded = True
 
 
-def lww(values: list[_T]) -> _T:
+def lww[T](values: list[T]) -> T:
     """Resolver that chooses the last write: the version with the largest (time, actor, counter).
 
     The values of a read come in that order, so this function returns the last one.

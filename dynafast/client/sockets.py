@@ -91,7 +91,7 @@ class Sockets(Remade, Driver[Call]):
         finally:
             ended.release()
 
-    def _spare(self) -> "Sockets":
+    def _spare(self) -> Sockets:
         """Return the connections for a call that has interrupted another one."""
         if self._nested is None:
             self._nested = _Spare(self._core.twin(), self._resolver, self._encrypt)

@@ -43,7 +43,7 @@ class Streams(Remade, Dispatcher[Call]):
         self._needed = 0  # blocks of `needed` that have not ended
 
     @staticmethod
-    def of(client: "AsyncLifecycle") -> "Streams":
+    def of(client: AsyncLifecycle) -> Streams:
         """Return the transport of an `AsyncClient`."""
         return client._streams
 

@@ -10,15 +10,13 @@ from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from random import SystemRandom
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
 from dynafast.client.calls import Call, CallSteps, Defaults
 from dynafast.client.results import Resolver
 from dynafast.client.secure import SCHEME, Token, read_addresses
-
-_T = TypeVar("_T")
 
 
 class Transport(Protocol):
@@ -27,7 +25,7 @@ class Transport(Protocol):
     @property
     def _core(self) -> Core: ...
 
-    def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T:
+    def run[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> T:
         """Run one call, and return its result."""
 
     def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
@@ -49,7 +47,7 @@ class AsyncTransport(Protocol):
     @property
     def _core(self) -> Core: ...
 
-    async def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T:
+    async def run[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> T:
         """See `Transport`."""
 
     async def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
@@ -83,11 +81,8 @@ class Remade:
         return self._remake, ()
 
 
-_Transport = TypeVar("_Transport", bound=Remade)
-
-
-def new_transport(
-    kind: Callable[..., _Transport],
+def new_transport[TransportT: Remade](
+    kind: Callable[..., TransportT],
     addresses: str | Sequence[str],
     timeout_s: float,
     resolver: Resolver | None,
@@ -95,7 +90,7 @@ def new_transport(
     ca: str | Path | None,
     token: Token,
     zone: str | None,
-) -> _Transport:
+) -> TransportT:
     """Return a transport of a *kind*, which has not connected yet. The other arguments are those of `Client`."""
     plain, encrypt = read_addresses(addresses, ca, token)
     core = Core(plain, timeout_s=timeout_s, clock=monotonic_s, random=Entropy(), token=token, probe=True, zone=zone)

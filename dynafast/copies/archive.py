@@ -142,7 +142,7 @@ def _page(item: object) -> tuple[list[Row], bytes | None] | None:
         case [[*rows], None | bytes() as cursor]:
             try:
                 return list(map(_row, rows)), cursor
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 pass
     return None
 

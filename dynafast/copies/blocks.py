@@ -8,9 +8,9 @@ May not: trust a file, whatever its checksums.
 
 import os
 import struct
-from compression import zstd
 import zlib
 from collections.abc import Iterator
+from compression import zstd
 from typing import Any, BinaryIO
 
 import xxhash
@@ -53,7 +53,7 @@ def read_block(file: BinaryIO) -> Any:
         if sum(map(len, pieces)):
             data = zstd.decompress(payload) if is_page else zlib.decompress(payload)
         return StatePage(data, ELEMENTS_MAX) if is_page else loads(data)
-    except (ValueError, zlib.error, zstd.ZstdError):
+    except ValueError, zlib.error, zstd.ZstdError:
         return None
 
 

@@ -4,16 +4,15 @@ import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast.client.blocking import Client
 from dynafast.copies.jobs import Job, Scheduler, Task
 
 THREADS_MAX = 16  # further calls wait for their turn
-_T = TypeVar("_T")
 
 
-def run(job: Job[_T], *, source: Client | None = None, target: Client | None = None) -> _T:
+def run[T](job: Job[T], *, source: Client | None = None, target: Client | None = None) -> T:
     """Run a job, and return its result. Unless this is interrupted, none of the job's calls is in flight then."""
     scheduler = Scheduler(job, time.monotonic)
     threads = ThreadPoolExecutor(THREADS_MAX, "dynafast-copy")

@@ -8,13 +8,12 @@ May not: touch a socket, a clock or a random source; wait.
 
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from dynafast._ext.client.core import Core
 from dynafast.client.calls import Call, CallSteps
 
-_T = TypeVar("_T")
-Begin = Callable[[Call], CallSteps[_T]]
+type Begin[T] = Callable[[Call], CallSteps[T]]
 
 
 class Leg(NamedTuple):
@@ -25,30 +24,30 @@ class Leg(NamedTuple):
 
 
 class _Spawn(NamedTuple):
-    task: "Task[Any]"
+    task: Task[Any]
 
 
 class _Sleep(NamedTuple):
     """Resumes a job with the time: after some seconds, or when one of some tasks is done."""
 
     seconds: float | None
-    tasks: "Sequence[Task[Any]]" = ()
+    tasks: Sequence[Task[Any]] = ()
 
 
-Job = Generator[Leg | _Spawn | _Sleep, Any, _T]
+type Job[T] = Generator[Leg | _Spawn | _Sleep, Any, T]
 
 
-class Task(Generic[_T]):
+class Task[T]:
     """A job that runs beside others. Whoever has spawned it must wait for it, or cancel it."""
 
-    _result: _T
+    _result: T
 
-    def __init__(self, job: Job[_T]) -> None:
+    def __init__(self, job: Job[T]) -> None:
         self.done = False
         self._job = job
         self._error: Exception | None = None
 
-    def result(self) -> _T:
+    def result(self) -> T:
         """Return what the finished job has returned, or raise what it has raised."""
         if self._error is not None:
             raise self._error
@@ -60,15 +59,15 @@ class Task(Generic[_T]):
         self._job.close()
 
 
-def of_source(begin: Begin[_T]) -> Job[_T]:
+def of_source[T](begin: Begin[T]) -> Job[T]:
     """Make a call of the cluster that is read."""
-    result: _T = yield Leg(of_source=True, begin=begin)
+    result: T = yield Leg(of_source=True, begin=begin)
     return result
 
 
-def of_target(begin: Begin[_T]) -> Job[_T]:
+def of_target[T](begin: Begin[T]) -> Job[T]:
     """Make a call of the cluster that is written."""
-    result: _T = yield Leg(of_source=False, begin=begin)
+    result: T = yield Leg(of_source=False, begin=begin)
     return result
 
 
@@ -95,7 +94,7 @@ def sleep(seconds: float) -> Job[float]:
     return time
 
 
-def spawn(job: Job[_T]) -> Job[Task[_T]]:
+def spawn[T](job: Job[T]) -> Job[Task[T]]:
     """Start a job beside this one."""
     task = Task(job)
     yield _Spawn(task)
@@ -107,14 +106,14 @@ def first_of(tasks: Sequence[Task[Any]]) -> Job[None]:
     yield _Sleep(None, tasks)
 
 
-class Scheduler(Generic[_T]):
+class Scheduler[T]:
     """Runs a job and those that it spawns.
 
     A driver calls `advance`, and starts the calls that it yields. It calls `settle` when one has ended, and `advance`
     again then, or at `due`. It stops when `main` is done, and cancels `main` if it gives up earlier.
     """
 
-    def __init__(self, job: Job[_T], clock: Callable[[], float]) -> None:
+    def __init__(self, job: Job[T], clock: Callable[[], float]) -> None:
         self.main = Task(job)
         self._clock = clock
         self._ready: deque[tuple[Task[Any], object, Exception | None]] = deque([(self.main, None, None)])

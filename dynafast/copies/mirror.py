@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
@@ -54,8 +54,6 @@ GATHER_COUNT = 4096  # changes, after which it stops that
 READ_S = 60.0  # for the states of keys that only the standby has
 RESTARTS_MAX_COUNT = 3  # of the full copy after a gap, with `once`
 RETRY = Backoff(0.1, 2.0)
-
-_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -179,7 +177,7 @@ class Mirror:
     """
 
     _changes: _Changes
-    _source: "_Source"
+    _source: _Source
 
     def __init__(
         self,
@@ -463,13 +461,13 @@ class Mirror:
 
     # ---- calls
 
-    def _of_source(self, begin: Begin[_T]) -> Job[_T]:
+    def _of_source[T](self, begin: Begin[T]) -> Job[T]:
         return self._retried("source", partial(of_source, begin))
 
-    def _of_target(self, begin: Begin[_T]) -> Job[_T]:
+    def _of_target[T](self, begin: Begin[T]) -> Job[T]:
         return self._retried("standby", partial(of_target, begin))
 
-    def _retried(self, side: str, attempt: Callable[[], Job[_T]]) -> Job[_T]:
+    def _retried[T](self, side: str, attempt: Callable[[], Job[T]]) -> Job[T]:
         """Repeat a call while its error may pass."""
         began_at, pauses, told = (yield from now()), iter(RETRY), ""
         while True:
@@ -598,6 +596,6 @@ def _has_converged(call: Call) -> Generator[Step, Any, bool]:
     return not (found["divergent"] or found["unreachable"] or found["hints"])
 
 
-def _converge(call: Call) -> Generator[Step, Any, None]:
+def _converge(call: Call) -> Generator[Step, Any]:
     if not (yield from _has_converged(call)):
         raise UnavailableError("a full copy needs all nodes up and their replicas equal: see dynafast check")

@@ -7,7 +7,7 @@ May not: touch a socket, a clock or a random source; wait.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast._ext.client.exchange import Batch, Exchange
 from dynafast._ext.clock import to_seconds
@@ -19,8 +19,6 @@ from dynafast.dynamodb.scheduler import Done, Run, Scheduler
 from dynafast.dynamodb.steps import Context, Follow, Operation
 from dynafast.errors import DynafastError
 
-_T = TypeVar("_T")
-
 
 def new_context() -> Job[Context]:
     """Return the context for operations on the target."""
@@ -28,10 +26,10 @@ def new_context() -> Job[Context]:
     return Context(lambda: to_seconds(core.time), core.clock, core.random)
 
 
-def perform(operation: Operation[_T]) -> Job[_T]:
+def perform[T](operation: Operation[T]) -> Job[T]:
     """Run an operation on the target. It cannot start others in the background."""
     wave = _Wave()
-    outcomes: list[tuple[_T, BaseException | None]] = []
+    outcomes: list[tuple[T, BaseException | None]] = []
     run = Run(Scheduler(wave.start_call, wave.start_following, wave.call_later), operation)
     try:
         run.start(lambda result, error: outcomes.append((result, error)))

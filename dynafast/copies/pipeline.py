@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from dynafast.backoff import Backoff
 from dynafast.client.calls import batches
@@ -21,12 +21,9 @@ RETRY = Backoff(1.0, 4.0)
 WRITING_SIZE = 6 * 1024 * 1024  # bytes; no further write starts while so many are in flight
 TRANSIENT = (NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError)
 
-_T = TypeVar("_T")
-_C = TypeVar("_C")
-
 
 @dataclass(slots=True)
-class Page(Generic[_C]):
+class Page[C]:
     """What moves from a source to a sink in one piece.
 
     Attributes:
@@ -36,23 +33,23 @@ class Page(Generic[_C]):
         cursor: where its source continues behind it.
     """
 
-    content: _C
+    content: C
     keys: int
     size: int
     cursor: Any = None
 
 
-class Source(Protocol[_C]):
+class Source[C](Protocol):
     """Yields pages."""
 
-    def read(self) -> Job[Page[_C] | None]:
+    def read(self) -> Job[Page[C] | None]:
         """Return the next page; None at the end. After a transient error it is called again, and must skip nothing."""
 
 
-class Sink(Protocol[_C]):
+class Sink[C](Protocol):
     """Takes pages."""
 
-    def write(self, page: Page[_C]) -> Job[None]:
+    def write(self, page: Page[C]) -> Job[None]:
         """Store a page. After a transient error it is called again with the same one."""
 
 
@@ -106,14 +103,14 @@ class Meter:
             yield from sleep(self._due - time)
 
 
-class Pages(Generic[_C]):
+class Pages[C]:
     """The source for pages that need no cluster, such as those of a file."""
 
-    def __init__(self, pages: Iterable[Page[_C]]) -> None:
+    def __init__(self, pages: Iterable[Page[C]]) -> None:
         self._pages = iter(pages)
         self._error: Exception | None = None
 
-    def read(self) -> Job[Page[_C] | None]:
+    def read(self) -> Job[Page[C] | None]:
         """See `Source.read`. An iterator that has failed would seem to be at its end, so its error is permanent."""
         yield from ()
         if self._error is None:
@@ -146,7 +143,7 @@ class Retries:
             self._failures[obstacle] += 1
         return self._failures[obstacle] >= ATTEMPTS_COUNT
 
-    def run(self, attempt: Callable[[], Job[_T]]) -> Job[_T]:
+    def run[T](self, attempt: Callable[[], Job[T]]) -> Job[T]:
         """Run a job, and again after each transient error until the copy gives up."""
         call = object()
         pauses = iter(RETRY)
@@ -159,12 +156,12 @@ class Retries:
             yield from sleep(next(pauses))
 
 
-def retried(attempt: Callable[[], Job[_T]]) -> Job[_T]:
+def retried[T](attempt: Callable[[], Job[T]]) -> Job[T]:
     """Run a job that is no part of a `copy`, and again after a transient error, a few times at most."""
     return Retries().run(attempt)
 
 
-def awaited(attempt: Callable[[], Job[_T]], timeout_s: float) -> Job[_T]:
+def awaited[T](attempt: Callable[[], Job[T]], timeout_s: float) -> Job[T]:
     """Run a job again after each transient error, until it has failed for *timeout_s*. The feed waits like that too."""
     until = (yield from now()) + timeout_s
     pauses = iter(RETRY)
@@ -177,9 +174,9 @@ def awaited(attempt: Callable[[], Job[_T]], timeout_s: float) -> Job[_T]:
         yield from sleep(next(pauses))
 
 
-def copy(
-    source: Source[_C],
-    sink: Sink[_C],
+def copy[C](
+    source: Source[C],
+    sink: Sink[C],
     meter: Meter,
     *,
     writers: int = 1,
@@ -196,8 +193,8 @@ def copy(
         retry: runs each read and each write; None: with the `Retries` of this copy.
     """
     retry = retry or Retries().run
-    read: Task[Page[_C] | None] | None = yield from spawn(retry(source.read))
-    writes: dict[Task[None], Page[_C]] = {}
+    read: Task[Page[C] | None] | None = yield from spawn(retry(source.read))
+    writes: dict[Task[None], Page[C]] = {}
 
     def may_write() -> bool:
         return len(writes) < writers and sum(page.size for page in writes.values()) < WRITING_SIZE

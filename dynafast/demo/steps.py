@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
@@ -21,8 +21,6 @@ from dynafast.errors import DynafastError
 IN_FLIGHT = 32  # requests at a time; low: the cluster idles; high: more files in memory, and higher latencies
 IN_FLIGHT_AT_KILL = 16  # a node is killed while at least so many requests are under way
 POLL_S = 0.01
-
-T = TypeVar("T")
 
 
 class Client(Protocol):
@@ -217,7 +215,7 @@ class Run:
             self._wrong.add(item)
             sentences.append(sentence)
 
-    async def _timed(self, request: Awaitable[T], stage: Measurements, size: int) -> T:
+    async def _timed[T](self, request: Awaitable[T], stage: Measurements, size: int) -> T:
         self._in_flight += 1
         started = time.perf_counter()
         try:

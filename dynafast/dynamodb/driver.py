@@ -7,7 +7,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
@@ -17,8 +17,6 @@ from dynafast.dynamodb.items import times
 from dynafast.dynamodb.scheduler import Done, Run, Scheduler
 from dynafast.dynamodb.steps import Context, Follow, Operation
 from dynafast.monotonic import monotonic_s
-
-_T = TypeVar("_T")
 
 _tasks: set[asyncio.Future[Any]] = set()  # the event loop does not keep a task alive
 
@@ -66,11 +64,11 @@ class Driver(Scheduler):
             self._time, monotonic_s, self._random, self._tables, renewals=self._renewals, cpu_time=time.thread_time
         )
 
-    async def run(self, operation: Operation[_T]) -> _T:
+    async def run[T](self, operation: Operation[T]) -> T:
         """Run an operation to its end. Cancelling leaves the data as the death of the gateway would."""
-        future: asyncio.Future[_T] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
-        def done(result: _T, error: BaseException | None) -> None:
+        def done(result: T, error: BaseException | None) -> None:
             if not future.cancelled():
                 future.set_result(result) if error is None else future.set_exception(error)
 

@@ -52,7 +52,7 @@ def table_prefix(record: bytes) -> object:
     """Return the `Shard.prefix` of the table in a catalog record; None if it has no table, or is malformed."""
     try:
         return json.loads(record[3:])[0]["prefix"]
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         return None
 
 

@@ -3,7 +3,7 @@
 from bisect import bisect_left, insort
 from dataclasses import dataclass
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast.dynamodb.items import times
 from dynafast.dynamodb.steps import (
@@ -25,8 +25,6 @@ from dynafast.dynamodb.steps import (
 )
 
 START_S = 1_800_000_000.0
-
-_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -69,14 +67,14 @@ class Memory:
         """Return everything that is stored and has not expired."""
         return {address: held.value for address in self._sorted if (held := self._live(address))}
 
-    def run(self, operation: Operation[_T]) -> _T:
+    def run[T](self, operation: Operation[T]) -> T:
         """Run an operation to its end, and return its result."""
         steps, result = sequential(operation), None
         try:
             while True:
                 result = self.perform(steps.send(result))
         except StopIteration as stop:
-            value: _T = stop.value
+            value: T = stop.value
             return value
 
     def perform(self, step: Step) -> Any:
@@ -133,7 +131,7 @@ class Memory:
         return rows, page[-1].name if len(page) < len(found) else None
 
 
-def sequential(operation: Operation[_T]) -> Operation[_T]:
+def sequential[T](operation: Operation[T]) -> Operation[T]:
     """Return an operation without `Together`, `ReadAll` and `InTurn`: their parts run in order. Starts nothing."""
     return interpret(operation, _unfold)
 

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.background.passes import Bookmark
@@ -44,8 +44,6 @@ _TRANSIENT = (
     WriteUncertainError,
 )
 
-_T = TypeVar("_T")
-
 
 class Refused(ApiError):
     """A table cannot be restored, or not completely."""
@@ -79,7 +77,7 @@ class Blueprint:
     view: str | None = None
 
     @classmethod
-    def described(cls, description: Json) -> "Blueprint":
+    def described(cls, description: Json) -> Blueprint:
         """Return the blueprint for a ``TableDescription``, without the features that the gateway lacks."""
         mode = description.get("BillingModeSummary", description).get("BillingMode")
         provisioned = mode != ON_DEMAND and description.get("ProvisionedThroughput", {}).get(UNITS[0], 0) > 0
@@ -105,7 +103,7 @@ class Blueprint:
         return cls(request)
 
     @classmethod
-    def defined(cls, definition: Definition) -> "Blueprint":
+    def defined(cls, definition: Definition) -> Blueprint:
         """Return the blueprint for a definition from a catalog."""
         request = cls.described(definition["description"]).request
         request["Tags"] = [{"Key": key, "Value": value} for key, value in definition["tags"].items()]
@@ -323,7 +321,7 @@ def _deleted() -> Refused:
     return Refused("it was deleted during the import")
 
 
-def retried(attempt: Callable[[Any], Operation[_T]], argument: Any) -> Operation[_T]:
+def retried[T](attempt: Callable[[Any], Operation[T]], argument: Any) -> Operation[T]:
     """Run an operation that is safe to repeat, a few times if the cluster fails it for a passing cause."""
     for _ in range(ATTEMPTS_COUNT - 1):
         try:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Generator, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast._ext.dynamodb.steps import Address as Address
 from dynafast._ext.dynamodb.steps import Follow as Follow
@@ -24,9 +24,6 @@ from dynafast._ext.dynamodb.steps import Step as Step
 from dynafast._ext.dynamodb.steps import Together as Together
 from dynafast._ext.dynamodb.steps import Write as Write
 from dynafast.errors import DynafastError
-
-_T = TypeVar("_T")
-_Y = TypeVar("_Y")
 
 
 @dataclass(slots=True)
@@ -67,11 +64,11 @@ def perform(step: Step) -> Operation[Any]:
     return (yield step)
 
 
-def together(operations: Iterable[Operation[_T]]) -> Operation[list[_T]]:
+def together[T](operations: Iterable[Operation[T]]) -> Operation[list[T]]:
     """Run operations as `Together` does, but spare the driver that step for fewer than two."""
     listed = list(operations)
     if len(listed) > 1:
-        results: list[_T] = yield Together(listed)
+        results: list[T] = yield Together(listed)
         return results
     return [(yield from listed[0])] if listed else []
 
@@ -94,7 +91,7 @@ def clean_up(context: Context, operation: Operation[Any], items: Collection[Addr
     return later(operation, items, now=not context.trip_s)
 
 
-def preparing(context: Context, addresses: Collection[Address], operation: Operation[_T]) -> Operation[_T]:
+def preparing[T](context: Context, addresses: Collection[Address], operation: Operation[T]) -> Operation[T]:
     """Return *operation*. On a slow network it also reads for update the items that will be written next.
 
     That saves their writes a round trip. It stores no value, so the order of writes is unaffected.
@@ -102,12 +99,12 @@ def preparing(context: Context, addresses: Collection[Address], operation: Opera
     return _preparing(addresses, operation) if context.trip_s and addresses else operation
 
 
-def _preparing(addresses: Collection[Address], operation: Operation[_T]) -> Operation[_T]:
-    results: list[_T] = yield Together([operation, try_all(Read(address, for_update=True) for address in addresses)])
+def _preparing[T](addresses: Collection[Address], operation: Operation[T]) -> Operation[T]:
+    results: list[T] = yield Together([operation, try_all(Read(address, for_update=True) for address in addresses)])
     return results[0]
 
 
-def interpret(operation: Operation[_T], handle: Callable[[Step], Generator[_Y, Any, Any]]) -> Generator[_Y, Any, _T]:
+def interpret[T, Y](operation: Operation[T], handle: Callable[[Step], Generator[Y, Any, Any]]) -> Generator[Y, Any, T]:
     """Pass each step of an operation through *handle*, which may watch, delay or replace it."""
     try:
         step = next(operation)
@@ -119,5 +116,5 @@ def interpret(operation: Operation[_T], handle: Callable[[Step], Generator[_Y, A
             else:
                 step = operation.send(result)
     except StopIteration as stop:
-        value: _T = stop.value
+        value: T = stop.value
         return value

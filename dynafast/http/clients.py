@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 import anyio
 from anyio.abc import TaskGroup
@@ -18,21 +18,19 @@ CLIENTS_MAX = 64  # tokens in use at the same time; each has connections to all 
 IDLE_S = 60.0  # a client that was not used for so long is closed
 TIMEOUT_S = 5.0
 
-_T = TypeVar("_T")
-
 
 @dataclass(eq=False)
-class _Entry(Generic[_T]):
+class _Entry[T]:
     """The client of one token."""
 
     client: AsyncClient
-    wrapped: _T
+    wrapped: T
     used_s: float
     opened: anyio.Event = field(default_factory=anyio.Event)
     closing: anyio.Event = field(default_factory=anyio.Event)
 
 
-class Clients(Generic[_T]):
+class Clients[T]:
     """The clients of all tokens; idle ones are closed. Use it in an ``async with`` statement.
 
     Args:
@@ -46,12 +44,12 @@ class Clients(Generic[_T]):
     """
 
     def __init__(
-        self, addresses: Sequence[str], ca: Path | None, wrap: Callable[[AsyncClient], _T], zone: str | None = None
+        self, addresses: Sequence[str], ca: Path | None, wrap: Callable[[AsyncClient], T], zone: str | None = None
     ) -> None:
         self._seeds = self._addresses = list(addresses)
         self._ca, self._wrap, self._zone = ca, wrap, zone
         self.members: list[dict[str, Any]] = []
-        self._entries: dict[str | None, _Entry[_T]] = {}
+        self._entries: dict[str | None, _Entry[T]] = {}
         self._stack = AsyncExitStack()
         self._tasks: TaskGroup | None = None
 
@@ -65,7 +63,7 @@ class Clients(Generic[_T]):
             self._tasks.cancel_scope.cancel()
         await self._stack.aclose()
 
-    async def of(self, token: str | None) -> _T:
+    async def of(self, token: str | None) -> T:
         """Return the wrapped client of a token. Raises `OverloadedError`."""
         token = None if self._ca is None else token
         entry = self._entries.get(token)
@@ -84,7 +82,7 @@ class Clients(Generic[_T]):
             await entry.opened.wait()
         return entry.wrapped
 
-    def if_open(self, token: str | None) -> _T | None:
+    def if_open(self, token: str | None) -> T | None:
         """Do as `of` if that need not wait, and else return None."""
         entry = self._entries.get(token)
         if entry is None or not entry.opened.is_set():
@@ -124,7 +122,7 @@ class Clients(Generic[_T]):
                 break
         return False
 
-    async def _keep(self, entry: _Entry[_T]) -> None:
+    async def _keep(self, entry: _Entry[T]) -> None:
         """Hold a client open: the task that has entered it must also leave it."""
         async with entry.client:
             entry.opened.set()

@@ -21,7 +21,7 @@ POLL_S = 0.1
 
 
 @contextmanager
-def generating(plan: Plan) -> Iterator["Generator"]:
+def generating(plan: Plan) -> Iterator[Generator]:
     """Start a load, which ends with the ``with`` statement at the latest.
 
     Raises:

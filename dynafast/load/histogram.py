@@ -50,7 +50,7 @@ class Histogram:
             self._counts[_cell_of(ns)] += count
         return self
 
-    def merge(self, *others: "Histogram") -> Self:
+    def merge(self, *others: Histogram) -> Self:
         """Add all latencies of other histograms. Return self."""
         for other in others:
             self._counts.update(other._counts)

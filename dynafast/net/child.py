@@ -56,7 +56,7 @@ def child_node(data: Path) -> Iterator[str]:
             raise WorkerFailedError(f"the node exited with status {process.returncode}: see its log above")
 
 
-def _end_with(process: "subprocess.Popen[str]", done: threading.Event) -> None:
+def _end_with(process: subprocess.Popen[str], done: threading.Event) -> None:
     process.wait()
     if not done.is_set():
         os.kill(os.getpid(), signal.SIGTERM)

@@ -16,7 +16,7 @@ import subprocess
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import structlog
 import trio
@@ -73,10 +73,7 @@ class Worker:
         return str(self.why.get("message", ""))
 
 
-_W = TypeVar("_W", bound=Worker)
-
-
-class Supervisor(Generic[_W]):
+class Supervisor[W: Worker]:
     """Keeps a process running for each worker.
 
     Args:
@@ -92,7 +89,7 @@ class Supervisor(Generic[_W]):
 
     def __init__(
         self,
-        workers: Sequence[_W],
+        workers: Sequence[W],
         certs: Path | None,
         *,
         command: Sequence[str] = COMMAND,
@@ -127,7 +124,7 @@ class Supervisor(Generic[_W]):
             notify("STOPPING=1")
             self.stop()
 
-    def _reload(self, worker: _W) -> None:
+    def _reload(self, worker: W) -> None:
         """Have a worker read its certificates again. One that is still starting could not handle the signal yet."""
         if worker.process is not None:
             worker.stale = worker.ready_since is None
@@ -139,7 +136,7 @@ class Supervisor(Generic[_W]):
         self._stopping.set()
         self._tell()
 
-    async def _keep(self, worker: _W) -> None:
+    async def _keep(self, worker: W) -> None:
         """Run one worker, process after process, until it ends permanently."""
         try:
             while (settings := await self._settings_of(worker)) is not None:
@@ -154,11 +151,11 @@ class Supervisor(Generic[_W]):
             worker.over = True
             self._tell()
 
-    async def _settings_of(self, worker: _W) -> str | None:
+    async def _settings_of(self, worker: W) -> str | None:
         """Wait until a worker may start, and return the line for its process; None: do not start it."""
         return None if self._stopping.is_set() else worker.settings
 
-    async def _run_process(self, worker: _W, settings: str) -> int:
+    async def _run_process(self, worker: W, settings: str) -> int:
         """Run one process of a worker, and return its exit status; it is negative if a signal ended the process."""
         worker.why, worker.ready_since = {}, None
         try:
@@ -191,7 +188,7 @@ class Supervisor(Generic[_W]):
         await process.stdout.aclose()
         return status
 
-    async def _end_when_told(self, worker: _W, process: trio.Process) -> None:
+    async def _end_when_told(self, worker: W, process: trio.Process) -> None:
         await self._stopping.wait()
         process.terminate()
         with trio.move_on_after(self._policy.stop):
@@ -200,7 +197,7 @@ class Supervisor(Generic[_W]):
         log.error("worker.killed", worker=worker.name, after_s=self._policy.stop)
         process.kill()
 
-    def _hear(self, worker: _W, line: str) -> None:
+    def _hear(self, worker: W, line: str) -> None:
         """Handle a line that a worker has printed on stdout."""
         word, _, rest = line.partition(" ")
         if word == "ready":
@@ -214,11 +211,11 @@ class Supervisor(Generic[_W]):
         else:
             print(line, flush=True)  # noqa: T201 - "created cluster ..." is for the user
 
-    def _note_ready(self, worker: _W, words: list[str]) -> None:
+    def _note_ready(self, worker: W, words: list[str]) -> None:
         self._words = words
         log.info("worker.ready", worker=worker.name)
 
-    def _announcement(self, _at_work: list[_W], /) -> list[str]:
+    def _announcement(self, _at_work: list[W], /) -> list[str]:
         """Return the words that follow the supervisor's "ready"."""
         return self._words
 
@@ -233,7 +230,7 @@ class Supervisor(Generic[_W]):
         print("ready", *self._announcement(at_work), flush=True)  # noqa: T201
         notify("READY=1")
 
-    def _is_over(self, worker: _W, status: int) -> bool:
+    def _is_over(self, worker: W, status: int) -> bool:
         """Return whether a worker that has ended without being asked to must not be restarted."""
         if status == USAGE and not worker.ready:
             self._fail(ConfigError(f"worker {worker.name}: {worker.reason or 'exited with status 2'}"))
@@ -250,17 +247,17 @@ class Supervisor(Generic[_W]):
             return True
         return False
 
-    def _set_aside(self, _worker: _W, /) -> bool:
+    def _set_aside(self, _worker: W, /) -> bool:
         """Let the others serve without a worker that keeps failing, if that is possible. Return whether it is."""
         return False
 
-    async def _pause(self, worker: _W, status: int) -> None:
+    async def _pause(self, worker: W, status: int) -> None:
         pause = Backoff(self._policy.pause_min, self._policy.pause_max).pause(worker.failures - 1)
         log.error("worker.died", worker=worker.name, how=_ending(worker, status), restart_in_s=pause)
         with trio.move_on_after(pause):
             await self._stopping.wait()
 
-    def _judge_stop(self, worker: _W, status: int) -> None:
+    def _judge_stop(self, worker: W, status: int) -> None:
         """Record an error if a worker did not stop in good order. One that was still starting may end by SIGTERM."""
         if status not in (0, -signal.SIGTERM) and not worker.set_aside and self.error is None:
             self.error = WorkerFailedError(

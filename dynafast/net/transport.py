@@ -106,7 +106,7 @@ class StreamSockets:
         self._reader.close()
         self._syncer.close()
 
-    async def _serve(self, connection: Connection, transport: "Transport") -> None:
+    async def _serve(self, connection: Connection, transport: Transport) -> None:
         try:
             await transport.run()
         finally:
@@ -117,7 +117,7 @@ class StreamSockets:
             await trio.lowlevel.wait_readable(listener)
             try:
                 sock, _ = listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 continue
             except OSError as error:
                 if error.errno not in {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}:

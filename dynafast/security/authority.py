@@ -72,7 +72,7 @@ class Authority:
         self._key, self._certificate = key, own[0]
 
     @classmethod
-    def create(cls, folder: Path) -> "Authority":
+    def create(cls, folder: Path) -> Authority:
         """Make the keys of a new cluster in *folder*. Raises ConfigError if it has some already."""
         if (folder / SECRET).exists():
             raise ConfigError(f"{folder} already holds a CA: choose another directory")
@@ -301,7 +301,7 @@ def _hosts_in(path: Path) -> list[str]:
     try:
         certificate = x509.load_pem_x509_certificate(path.read_bytes())
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (OSError, ValueError, x509.ExtensionNotFound):
+    except OSError, ValueError, x509.ExtensionNotFound:
         return []
     return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
 

@@ -36,7 +36,7 @@ def validity(chain: Sequence[x509.Certificate], cas: Iterable[x509.Certificate])
 def _has_signed(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(ca)
-    except (InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError):
+    except InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError:
         return False
     return True
 

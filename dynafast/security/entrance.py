@@ -31,7 +31,7 @@ class Entrance:
         connection: Connection,
         context: ssl.SSLContext,
         caller: Callable[[Tls], Pass],
-        submit: Callable[["Entrance"], None],
+        submit: Callable[[Entrance], None],
     ) -> None:
         self.connection = connection
         self.is_from_peer = False

@@ -47,5 +47,5 @@ def _is_future(date: str) -> bool:
     """An invalid date, such as 0, counts as past."""
     try:
         return (parsed := parsedate_tz(date)) is not None and mktime_tz(parsed) > time.time()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return False

@@ -26,7 +26,7 @@ class Serializer(Protocol):
 def _tracked(method: Callable[..., Any], *, modifies: bool = False) -> Any:
     """Wrap a method of `dict`, so that calling it counts as a use of the session."""
 
-    def tracked(self: "SessionDict", /, *given: Any, **named: Any) -> Any:
+    def tracked(self: SessionDict, /, *given: Any, **named: Any) -> Any:
         self.mark_accessed()
         self.modified |= modifies
         return method(self, *given, **named)

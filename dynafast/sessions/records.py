@@ -5,7 +5,7 @@ May not: touch a socket, a clock or a random source; wait.
 
 from collections.abc import Generator
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from dynafast._ext.client.exchange import Batch, Exchange
 from dynafast._ext.client.messages import Request
@@ -20,8 +20,7 @@ from dynafast.sessions.values import Marker, Save, decode, encode, same_change, 
 
 SEARCH_S = 0.25  # for asking each replica about a session that a quorum has missed
 
-_T = TypeVar("_T")
-Steps = Generator[Step, Any, _T]
+type Steps[T] = Generator[Step, Any, T]
 
 
 class Record(NamedTuple):

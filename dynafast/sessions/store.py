@@ -3,7 +3,7 @@
 import warnings
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.aio import AsyncClient
@@ -17,8 +17,6 @@ LIFETIME = timedelta(days=90)
 LIFETIME_MAX = timedelta(days=99 * 365)  # a marker lives longer, and a TTL is at most 100 years
 
 Seconds = float | timedelta
-_Client = TypeVar("_Client", bound=Client | AsyncClient)
-_Result = TypeVar("_Result")
 
 
 def lifetime_for(ttl: Seconds, lifetime: Seconds | None) -> Seconds:
@@ -38,10 +36,10 @@ def checked_prefix(prefix: str | None) -> str:
     return prefix
 
 
-class BaseSessions(Generic[_Client, _Result]):
+class BaseSessions[ClientT: Client | AsyncClient, Result]:
     """The methods of `Sessions` and `AsyncSessions`. Each returns a `Session`, and raises the errors of the client."""
 
-    def __init__(self, client: _Client, *, prefix: str | None = None, lifetime: Seconds = LIFETIME) -> None:
+    def __init__(self, client: ClientT, *, prefix: str | None = None, lifetime: Seconds = LIFETIME) -> None:
         if not isinstance(client, Client | AsyncClient):
             raise ConfigError(f"sessions need a dynafast.Client or AsyncClient, not {type(client).__name__}")
         seconds = as_seconds(lifetime)
@@ -51,11 +49,11 @@ class BaseSessions(Generic[_Client, _Result]):
         self._prefix = checked_prefix(prefix)
         self._lifetime_ms = round(seconds * 1000)
 
-    def load(self, id: str | None) -> _Result:
+    def load(self, id: str | None) -> Result:
         """Read the session that a cookie names. An error is never reported as a missing session."""
         return self._run(lambda rules: rules.load(id))
 
-    def create(self, data: bytes, ttl: Seconds, *, id: str | None = None, anonymous: bool = False) -> _Result:
+    def create(self, data: bytes, ttl: Seconds, *, id: str | None = None, anonymous: bool = False) -> Result:
         """Start a session that expires after *ttl*. An *id* of your own must be secret, and never used before.
 
         Pass *anonymous*, here and to `save` and `rotate`, while nobody is logged in. In a healthy cluster, the end of
@@ -68,7 +66,7 @@ class BaseSessions(Generic[_Client, _Result]):
 
     def save(
         self, session: Session, data: bytes, ttl: Seconds, *, renewal: bool = False, anonymous: bool = False
-    ) -> _Result:
+    ) -> Result:
         """Store *data*, and let the session expire after *ttl*. Unless the session is live, the result has a new id.
 
         Saving the data that was loaded only renews the session, and never undoes another request's change. Pass
@@ -89,7 +87,7 @@ class BaseSessions(Generic[_Client, _Result]):
         logout: bool = False,
         anonymous: bool = False,
         repeated: bool = False,
-    ) -> _Result:
+    ) -> Result:
         """Store *data* under a new id, and end the old session. Do this at every login.
 
         Pass *logout* if the data does not continue the old session's login. Pass *repeated* if its user has only
@@ -105,7 +103,7 @@ class BaseSessions(Generic[_Client, _Result]):
             lambda rules: rules.rotate(session, data, ttl_ms, logout=logout, anonymous=anonymous, repeated=repeated)
         )
 
-    def end(self, session: Session, *, successors: bool = True) -> _Result:
+    def end(self, session: Session, *, successors: bool = True) -> Result:
         """Log out. No concurrent or later save brings the session back.
 
         This also ends the other ids that `rotate` has given to the same login, unless *successors* is false.
@@ -118,9 +116,9 @@ class BaseSessions(Generic[_Client, _Result]):
             warnings.warn("a session will expire earlier than requested: raise the lifetime of sessions", stacklevel=3)
         return ttl_ms
 
-    def _run(self, begin: Callable[[Rules], Steps[Session]]) -> _Result:
+    def _run(self, begin: Callable[[Rules], Steps[Session]]) -> Result:
         client = self._client._tuned(self._client._defaults, resolver=None)
-        return cast(_Result, client._run(lambda call: begin(Rules(call, self._prefix, self._lifetime_ms))))
+        return cast(Result, client._run(lambda call: begin(Rules(call, self._prefix, self._lifetime_ms))))
 
 
 class Sessions(BaseSessions[Client, Session]):

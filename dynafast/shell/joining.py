@@ -4,7 +4,6 @@ The messages of a join are in `dynafast.core.membership.join`.
 """
 
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 from dynafast.protocol import Next, meaning
 
@@ -13,10 +12,8 @@ TRY_NS = 5_000_000_000  # how long a seed may be silent
 PAUSE_NS = 200_000_000  # each time all seeds have been asked
 DYING_NS = 6_000_000_000  # for this long after a node has died, the members may still believe that it is alive
 
-_S = TypeVar("_S")
 
-
-class Seeds(Generic[_S]):
+class Seeds[S]:
     """Chooses the seed to ask next, and when to stop asking.
 
     Args:
@@ -24,12 +21,12 @@ class Seeds(Generic[_S]):
         now_ns: the time at which the node begins to ask.
     """
 
-    def __init__(self, seeds: Sequence[_S], now_ns: int) -> None:
+    def __init__(self, seeds: Sequence[S], now_ns: int) -> None:
         self._seeds = seeds
         self._begun_ns = now_ns
         self._asked = 0
 
-    def next(self) -> tuple[int, _S]:
+    def next(self) -> tuple[int, S]:
         """Return how many nanoseconds to wait, and which seed to ask after that."""
         turn = self._asked % len(self._seeds)
         pause_ns = PAUSE_NS if self._asked and turn == 0 else 0

@@ -72,10 +72,10 @@ class _Speaker:
     def now_ns(self) -> int:
         return self.world.now
 
-    def linked_peers(self) -> list["_Speaker"]:
+    def linked_peers(self) -> list[_Speaker]:
         return self.peers
 
-    def component(self, _kind: object) -> "_Speaker":
+    def component(self, _kind: object) -> _Speaker:
         """Stand for the task `Incarnations` too, which `Gossip` tells that it has heard a peer."""
         return self
 
@@ -97,7 +97,7 @@ class _Speaker:
     ask_all = BackgroundRunner.ask_all
 
     def call(
-        self, peer: "_Speaker", request: messages.Gossip, _timeout_ms: int, done: Function = nothing, **_options: bool
+        self, peer: _Speaker, request: messages.Gossip, _timeout_ms: int, done: Function = nothing, **_options: bool
     ) -> None:
         message = dumps([int(request.op), 1, request.message])
         self.sent += len(message) + FRAME_SIZE

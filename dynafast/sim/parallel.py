@@ -9,17 +9,13 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from typing import TypeVar
 
 from dynafast.errors import WorkerFailedError
 
-_Seeds = TypeVar("_Seeds", int, range)
-_Result = TypeVar("_Result")
 
-
-def in_parallel(
-    run: Callable[[_Seeds], _Result], work: Iterable[_Seeds], jobs: int, *, ahead: int = 1
-) -> Iterator[_Result]:
+def in_parallel[Seeds: (int, range), Result](
+    run: Callable[[Seeds], Result], work: Iterable[Seeds], jobs: int, *, ahead: int = 1
+) -> Iterator[Result]:
     """Yield the result of each seed or range of seeds. They come in order, so that they do not depend on *jobs*.
 
     Each process may run so many of them *ahead* of the slowest.
@@ -32,9 +28,9 @@ def in_parallel(
         return
     os.environ["PYTHONSAFEPATH"] = "1"  # otherwise the pool's processes begin with imports from the current directory
     pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), initializer=_prepare_worker)
-    running: deque[tuple[_Seeds, Future[_Result]]] = deque()
+    running: deque[tuple[Seeds, Future[Result]]] = deque()
 
-    def oldest() -> _Result:
+    def oldest() -> Result:
         result = running[0][1].result()
         running.popleft()
         return result

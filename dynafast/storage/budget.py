@@ -47,7 +47,7 @@ class Budget:
     disk: int | None = None
     memtable_scale: float = 1.0
 
-    def staggered(self) -> "Budget":
+    def staggered(self) -> Budget:
         """Return this budget with memtables that are smaller by a random part. The block cache gets the rest.
 
         Replicas get the same writes, so with equal memtables they would flush and compact in step. A quorum hides one

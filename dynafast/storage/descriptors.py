@@ -25,7 +25,7 @@ def raise_limit() -> None:
         return
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    except (OSError, ValueError):  # macOS refuses limits that it says it allows: keep the present one
+    except OSError, ValueError:  # macOS refuses limits that it says it allows: keep the present one
         return
 
 

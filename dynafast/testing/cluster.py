@@ -10,7 +10,7 @@ from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 import dynafast
 from dynafast.client.blocking import Client
@@ -24,8 +24,6 @@ from dynafast.testing.reaper import Reaper, signals_delayed
 
 POLL_S = 0.02
 DELAY_MAX_S = 10.0
-
-_Client = TypeVar("_Client", Client, "dynafast.AsyncClient")
 
 
 class Cluster:
@@ -172,11 +170,13 @@ class Cluster:
         token: str | None = None,
         side: Group | None = None,
         **defaults: Unpack[Quorums],
-    ) -> "dynafast.AsyncClient":
+    ) -> dynafast.AsyncClient:
         """Do as `client`, for an `AsyncClient`. Use it in an ``async with`` statement."""
         return self._client_on(side, dynafast.AsyncClient, timeout=timeout, resolver=resolver, token=token, **defaults)
 
-    def _client_on(self, side: Group | None, kind: type[_Client], **options: Any) -> _Client:
+    def _client_on[ClientT: (Client, dynafast.AsyncClient)](
+        self, side: Group | None, kind: type[ClientT], **options: Any
+    ) -> ClientT:
         if self._regions and (side is None or not self._has_network):
             local = self.region(self._regions[0]) if side is None else as_nodes(side, self.nodes)
             return self._new_client(kind, [node.address for node in local if node.address], **options)
@@ -192,9 +192,9 @@ class Cluster:
     def _client_of(self, addresses: Sequence[str], **options: Any) -> Client:
         return self._new_client(Client, addresses, **options)
 
-    def _new_client(
-        self, kind: type[_Client], addresses: Sequence[str], *, token: str | None = None, **options: Any
-    ) -> _Client:
+    def _new_client[ClientT: (Client, dynafast.AsyncClient)](
+        self, kind: type[ClientT], addresses: Sequence[str], *, token: str | None = None, **options: Any
+    ) -> ClientT:
         if not self._keys:
             return kind(addresses, **options)
         options |= {"ca": self.authority.folder / "authority.crt", "token": token or self._token}

@@ -332,7 +332,7 @@ def _saved_shape(data: Path) -> Shape | None:
         if not data.exists() or not any(data.iterdir()):
             return None
         return Shape(**json.loads((data / SHAPE_FILE).read_text()))
-    except (FileNotFoundError, ValueError, TypeError):
+    except FileNotFoundError, ValueError, TypeError:
         raise ConfigError(f"{data} is not a directory of dynafast dev: choose a new or empty one") from None
     except OSError as error:
         raise ConfigError(f"--data {data}: {error.strerror}") from error

@@ -22,7 +22,7 @@ def token_of(request: Request) -> str | None:
     if scheme.lower() == "basic":
         try:
             _, _, password = base64.b64decode(rest, validate=True).decode().partition(":")
-        except (binascii.Error, UnicodeDecodeError):
+        except binascii.Error, UnicodeDecodeError:
             return None
         return password or None
     return None

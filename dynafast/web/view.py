@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import combinations
 from operator import itemgetter
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 import anyio
 
@@ -30,7 +30,6 @@ PLACES_MAX = 12  # nodes at the head of a key's preference list that are asked w
 TOP_ROWS = 5
 
 Json = dict[str, Any]
-_Address = TypeVar("_Address", bound=str | None)
 
 
 class Place(NamedTuple):
@@ -83,7 +82,7 @@ class State:
     cluster: dict[str, Any]
     members: list[dict[str, Any]]
     told: dict[str, dict[str, Any]]
-    ring: "Ring"
+    ring: Ring
     time_s: float = field(default_factory=time.monotonic)
 
     def available(self) -> dict[str, dict[str, int]]:
@@ -277,19 +276,19 @@ def _trust(status: Json, region: str | None) -> tuple[bool, int]:
     return status["cluster"].get("region") == region, sum(member["alive"] for member in status["members"])
 
 
-async def _ask_all(
-    addresses: list[_Address], ask: Callable[..., Awaitable[Json]], seconds: float = RESPONSE_S
-) -> dict[_Address, Json]:
+async def _ask_all[Address: str | None](
+    addresses: list[Address], ask: Callable[..., Awaitable[Json]], seconds: float = RESPONSE_S
+) -> dict[Address, Json]:
     """Call *ask* with each address as ``at``, all at once. Return the responses that come in time, by address.
 
     Raises:
         AccessDeniedError, NotReachedError: there is no response.
     """
-    responses: dict[_Address, Json] = {}
+    responses: dict[Address, Json] = {}
     errors: list[DynafastError] = []
     limiter = anyio.CapacityLimiter(ASKED_MAX)
 
-    async def one(address: _Address) -> None:
+    async def one(address: Address) -> None:
         async with limiter:
             try:
                 responses[address] = await ask(at=address)

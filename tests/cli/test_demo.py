@@ -50,7 +50,7 @@ def _processes_of(folder: Path) -> list[str]:
     for entry in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             line = entry.read_bytes()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         if os.fsencode(folder) in line:
             found.append(line.replace(b"\0", b" ").decode())

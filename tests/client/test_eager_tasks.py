@@ -1,7 +1,6 @@
 """The asynchronous client in an event loop that starts each task at once."""
 
 import asyncio
-import sys
 
 import pytest
 

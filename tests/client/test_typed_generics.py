@@ -1,16 +1,15 @@
 """A typed view reads what pydantic reads: generics, aliases, and types that msgspec lacks."""
 
-import sys
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import ClassVar, Generic, NamedTuple, NewType, TypeVar
+from typing import ClassVar, Generic, NamedTuple, NewType, TypeAliasType, TypeVar
 
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType, TypedDict
+from typing_extensions import TypedDict
 
 from dynafast.client.typed import conversion
 from dynafast.client.typed.codecs import as_codec

@@ -145,13 +145,13 @@ def test_exactly_the_values_that_would_change_their_meaning_are_refused(library)
         kind, value = draw_model(Random(seed), library, 2)
         try:
             unchecked = conversion.reader(kind)(conversion.dump(value))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             continue
         outcome = "stored" if is_stored(kind, value, strict=False) else "refused"
         outcomes[outcome] += 1
         if is_stored(kind, value, strict=True) != (unchecked == value):
             wrong.append(f"seed {seed}: strict is wrong about {value!r}, which is read as {unchecked!r}")
-        means_the_same = unchecked == value or all(map(are_spellings, leaves(value), leaves(unchecked)))
+        means_the_same = unchecked == value or all(map(are_spellings, leaves(value), leaves(unchecked), strict=False))
         if (outcome == "stored") != means_the_same:
             wrong.append(f"seed {seed}: {outcome} {value!r}, which is read as {unchecked!r}")
     assert not wrong, "\n".join(wrong)

@@ -16,7 +16,7 @@ class User:
         return json.dumps(asdict(self))
 
     @classmethod
-    def load(cls, data: bytes) -> "User":
+    def load(cls, data: bytes) -> User:
         return cls(**json.loads(data))
 
 

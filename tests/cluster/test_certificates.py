@@ -90,7 +90,7 @@ def test_a_node_with_a_certificate_of_a_retired_ca_is_unready_until_it_gets_a_ne
 
 
 @contextmanager
-def subscription(cluster: Cluster, node: Node, token: str) -> Iterator["redis.client.PubSub"]:
+def subscription(cluster: Cluster, node: Node, token: str) -> Iterator[redis.client.PubSub]:
     url, ca = f"rediss://app:{token}@{node.resp}", str(cluster.authority.folder / AUTHORITY)
     with redis.Redis.from_url(url, ssl_ca_certs=ca, socket_timeout=30) as client, client.pubsub() as messages:
         messages.subscribe("news")

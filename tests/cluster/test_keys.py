@@ -33,7 +33,7 @@ def three(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield cluster
 
 
-def redis_client(cluster: Cluster, token: str | None, *, database: int = 1, node: int = 0) -> "redis.Redis[bytes]":
+def redis_client(cluster: Cluster, token: str | None, *, database: int = 1, node: int = 0) -> redis.Redis[bytes]:
     who = "" if token is None else f"app:{token}@"
     ca = str(cluster.authority.folder / AUTHORITY)
     return redis.Redis.from_url(f"rediss://{who}{cluster.nodes[node].resp}/{database}", ssl_ca_certs=ca)

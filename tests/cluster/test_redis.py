@@ -40,7 +40,7 @@ def address(node: Node) -> tuple[str, int]:
     return host, int(port)
 
 
-def client(node: Node, protocol: int = 2, **options: Any) -> "redis.Redis[bytes]":
+def client(node: Node, protocol: int = 2, **options: Any) -> redis.Redis[bytes]:
     host, port = address(node)
     return redis.Redis(host, port, protocol=protocol, socket_timeout=20, **options)
 

@@ -57,7 +57,7 @@ class ColdStore(MemoryStore):
 class Pipe:
     """A client's end of one connection to a node: sends frames, collects the answers, decoded by plain cbor2."""
 
-    def __init__(self, member: "Member") -> None:
+    def __init__(self, member: Member) -> None:
         self.member = member
         self.connection = member.node.accept()
         self.received = b""
@@ -113,7 +113,7 @@ def framed(item: bytes) -> bytes:
 class Member:
     """One node with its store, its links and its shell's duties."""
 
-    def __init__(self, cluster: "Cluster", name: str, store: ColdStore, *, group: bool) -> None:
+    def __init__(self, cluster: Cluster, name: str, store: ColdStore, *, group: bool) -> None:
         self.cluster = cluster
         self.name = name
         self.store = store

@@ -167,7 +167,7 @@ def test_each_request_has_the_rights_of_its_token() -> None:
 
 
 @contextmanager
-def with_node(data: Path) -> Iterator[tuple["subprocess.Popen[str]", Any, int]]:
+def with_node(data: Path) -> Iterator[tuple[subprocess.Popen[str], Any, int]]:
     """Run a gateway with a node of its own; yield its process, a client, and the id of the node's process."""
     command = [sys.executable, "-m", "dynafast", "dynamodb", "--listen", "127.0.0.1:0", "--data", str(data)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:

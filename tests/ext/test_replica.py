@@ -78,7 +78,7 @@ class Held:
     def size_class(self) -> int:
         return sum(len(version[4] or b"") for version in self.record.versions) // 64
 
-    def copy(self) -> "Held":
+    def copy(self) -> Held:
         return Held(self.record, list(self.hints))
 
 
@@ -92,7 +92,7 @@ class Model:
     epoch: int = 0
     corrupt_keys: set[bytes] = field(default_factory=set)
 
-    def copy(self) -> "Model":
+    def copy(self) -> Model:
         held = {key: it.copy() for key, it in self.held.items()}
         return Model(held, dict(self.sizes), list(self.modes), self.epoch, set(self.corrupt_keys))
 

@@ -230,7 +230,7 @@ def test_a_library_goes_on_at_the_next_node_when_its_node_dies(library: Callable
                 cluster.nodes[0].kill()
             try:
                 store.put(str(number), f"value {number}")
-            except (redis.RedisError, OSError, AssertionError, limits.errors.StorageError):
+            except redis.RedisError, OSError, AssertionError, limits.errors.StorageError:
                 assert BEFORE <= number < BEFORE + 3, "only calls in progress may fail"
             else:
                 written.append(number)

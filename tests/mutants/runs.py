@@ -34,7 +34,7 @@ def read_table(path: Path) -> list[Run]:
             try:
                 for arguments in _split(line.split()):
                     runs.setdefault(arguments, Run(arguments, number))
-            except (ValueError, IndexError):
+            except ValueError, IndexError:
                 raise ClickException(f"{path}, line {number}: a row must have --seed N and --count N") from None
     return list(runs.values())
 

@@ -12,7 +12,6 @@ from contextlib import closing
 from dataclasses import asdict, dataclass, replace
 from enum import Enum
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -27,8 +26,6 @@ HANG_MARGIN_S = 20
 # In the place of a run's arguments, the journal has this if the mutant does not compile or import.
 BUILD = "build"
 DETAIL_MAX = 2000
-
-Item = TypeVar("Item")
 
 
 class Status(Enum):
@@ -200,7 +197,7 @@ class Study:
         except BrokenTreeError as error:
             self._journal.add(subject, BUILD, Outcome(cpu_s=0.0, detail=error.message))
 
-    def _in_parallel(self, work: Callable[[Item], None], items: Iterable[Item]) -> None:
+    def _in_parallel[Item](self, work: Callable[[Item], None], items: Iterable[Item]) -> None:
         """Do the work in threads, each of which waits for a process. An error or Ctrl-C stops all after their run."""
         pool = ThreadPoolExecutor(self._jobs)
         try:

@@ -94,11 +94,11 @@ class Server:
         finally:
             held.clear()
 
-    async def client(self) -> "Client":
+    async def client(self) -> Client:
         stream = await trio.open_tcp_stream(*self.listener.getsockname())
         return await self.greet(stream)
 
-    async def greet(self, stream: trio.SocketStream) -> "Client":
+    async def greet(self, stream: trio.SocketStream) -> Client:
         client = Client(stream)
         self.clients.append(client)
         assert (await client.ask(Op.HELLO, 0, {"version": 1, "role": "client"}))[0] == Op.HELLO

@@ -97,7 +97,7 @@ def test_a_stalled_reader_gets_the_newest_lines_and_the_number_of_the_others(
     assert log.lost == reported == count - len(kept)
 
 
-def run(program: str, stderr: int, stdout: int = subprocess.PIPE) -> "subprocess.Popen[bytes]":
+def run(program: str, stderr: int, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, "-c", PREAMBLE + program], stdout=stdout, stderr=stderr)
 
 
@@ -125,7 +125,7 @@ def test_a_line_survives_sigkill_and_repeats_no_token() -> None:
 
 
 @contextmanager
-def serving(*words: str, stderr: int) -> Iterator[tuple["subprocess.Popen[str]", str]]:
+def serving(*words: str, stderr: int) -> Iterator[tuple[subprocess.Popen[str], str]]:
     """Run a server, and yield it with its address."""
     command = [*python_command("dynafast"), *words, "--listen=127.0.0.1:0"]
     with (

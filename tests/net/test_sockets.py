@@ -144,7 +144,7 @@ async def test_clients_above_the_limit_are_refused_and_those_that_there_are_serv
                 try:
                     newcomer = await server.client()
                     break
-                except (AssertionError, trio.BrokenResourceError):  # it was closed: the one that left is still counted
+                except AssertionError, trio.BrokenResourceError:  # it was closed: the one that left is still counted
                     await trio.sleep(0.005)
         assert (await newcomer.ask(Op.GET, 1, b"k", None))[0] == Op.FOUND
 

@@ -56,7 +56,7 @@ class Kubelet:
         source = Path(__file__).with_name("resolver.c")
         subprocess.run(["cc", "-shared", "-fPIC", "-o", root / "resolver.so", source, "-ldl"], check=True)
 
-    def pod(self, owner: str, name: str, address: str | None = None) -> "Pod":
+    def pod(self, owner: str, name: str, address: str | None = None) -> Pod:
         """Start a pod of the object *owner*, at a new address unless one is given."""
         self.pods.append(Pod(self, self.objects[owner], name, address or next(self.addresses)))
         return self.pods[-1]
@@ -111,7 +111,7 @@ class Pod:
                 words, env=self._environment(), stdout=log, stderr=log, start_new_session=True
             )
 
-    def publish(self) -> "Pod":
+    def publish(self) -> Pod:
         """Let the name that the headless Service gives this pod resolve to its address."""
         name = f"{self.name}.{self.owner['spec']['serviceName']}.{self.owner['metadata']['namespace']}.svc"
         link = self.kubelet.root / "names" / "new"
@@ -152,7 +152,7 @@ class Pod:
             connection.request("GET", get["path"])
             response = connection.getresponse()
             return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return 0, ""
         finally:
             connection.close()

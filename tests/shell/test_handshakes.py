@@ -23,7 +23,7 @@ class Loop:
             self.closures, clock=lambda: self.now_ns, cpu_clock=lambda: self.cpu_ns, wake=lambda: None
         )
 
-    def call(self, count: int = 1, *, peer: bool = False, cost_ns: int = COST_NS) -> list["Caller"]:
+    def call(self, count: int = 1, *, peer: bool = False, cost_ns: int = COST_NS) -> list[Caller]:
         callers = [Caller(self, cost_ns, peer=peer) for _ in range(count)]
         for caller in callers:
             self.queue.submit(caller)

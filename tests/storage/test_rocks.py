@@ -474,7 +474,7 @@ def test_no_damage_to_a_log_hangs_or_loses_in_silence(killed: Path, seed: int) -
     target.write_bytes(content)
     try:
         assert objects_in(killed)[:19] == [True] * 19
-    except (CorruptRecordError, StoreFormatError):
+    except CorruptRecordError, StoreFormatError:
         assert target.read_bytes() == content  # refused, and left as it was
 
 

@@ -36,7 +36,7 @@ def command(folder: Path) -> tuple[str, ...]:
     return ("env", *(f"{name}={value}" for name, value in environment(folder).items()), *COMMAND)
 
 
-def _git(*words: str) -> "subprocess.CompletedProcess[bytes]":
+def _git(*words: str) -> subprocess.CompletedProcess[bytes]:
     # The clone may belong to another user than the one who tests it.
     return subprocess.run(["git", "-c", "safe.directory=*", "-C", ROOT, *words], capture_output=True, check=False)
 

@@ -86,7 +86,7 @@ def shop(client: dynafast.Client, turn: int) -> None:
     assert not client.get(session), f"{session!r} is back"
 
 
-def use_redis(client: "redis.Redis[bytes]", turn: int) -> None:
+def use_redis(client: redis.Redis[bytes], turn: int) -> None:
     key = OWN + b"redis/%d" % (turn % KEYS)
     deadline = time.monotonic() + REDIS_S
     while True:

@@ -20,7 +20,7 @@ def web_of(*addresses: str, options: Sequence[object] = ()) -> Iterator[str]:
 
 
 @contextmanager
-def web_process(*addresses: str, options: Sequence[object] = ()) -> Iterator[tuple["subprocess.Popen[str]", str]]:
+def web_process(*addresses: str, options: Sequence[object] = ()) -> Iterator[tuple[subprocess.Popen[str], str]]:
     """Do as `web_of`; the result also has the process."""
     at = [part for address in addresses for part in ("--at", address)]
     command = [sys.executable, "-m", "dynafast", "web", *at, "--listen", "127.0.0.1:0", *map(str, options)]

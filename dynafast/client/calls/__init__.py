@@ -30,7 +30,7 @@ class Call(KeyCalls, ItemCalls, RestoreCalls, ApplyCalls, StandbyCalls):
 
     __slots__ = ()
 
-    def tuned(self, resolver: Resolver | None, defaults: Defaults) -> "Call":
+    def tuned(self, resolver: Resolver | None, defaults: Defaults) -> Call:
         """Return this call, which has not begun, with another resolver and with default quorums."""
         call = _TunedCall(self._core, self._owner, resolver)
         call._read_options, call._write_options = defaults.read_options, defaults.write_options

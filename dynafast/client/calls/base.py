@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator, Sequence
 from datetime import timedelta
-from typing import Any, Generic, TypeVar, final
+from typing import Any, final
 
 from dynafast._ext.client.arguments import read_options, write_options
 from dynafast._ext.client.caller import Caller
@@ -19,21 +19,18 @@ BATCH_COUNT = 128  # keys of one bulk call that reads values, whose sizes it can
 WRITES_COUNT = 512  # keys of one bulk call that writes: as many as a connection carries at a time
 TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
 TTL_MIN_S = 0.001
-_A = TypeVar("_A")
-_T = TypeVar("_T")
-_Read = TypeVar("_Read", Done, GetResult)
 
 
 @final
-class Run(Generic[_T]):
+class Run[T]:
     """A function of the user, to be called before the call goes on. `asked` yields it."""
 
     __slots__ = ("_argument", "_error", "_function", "_result")
 
-    _result: _T
+    _result: T
 
-    def __init__(self, function: Callable[[_A], _T], argument: _A) -> None:
-        self._function: Callable[[Any], _T] = function
+    def __init__[A](self, function: Callable[[A], T], argument: A) -> None:
+        self._function: Callable[[Any], T] = function
         self._argument = argument
         self._error: BaseException | None = None
 
@@ -45,7 +42,7 @@ class Run(Generic[_T]):
             self._error = error
 
     @property
-    def result(self) -> _T:
+    def result(self) -> T:
         """What the function has returned. Raises what it has raised."""
         if self._error is not None:
             raise self._error
@@ -53,10 +50,10 @@ class Run(Generic[_T]):
 
 
 Step = Wait | Run[Any]
-CallSteps = Generator[Step, Any, _T] | Steps[_T]
+type CallSteps[T] = Generator[Step, Any, T] | Steps[T]
 
 
-def asked(function: Callable[[_A], _T], argument: _A) -> Generator[Step, Any, _T]:
+def asked[A, T](function: Callable[[A], T], argument: A) -> Generator[Step, Any, T]:
     """Have the shell call a function of the user, and return its result."""
     run = Run(function, argument)
     yield run
@@ -128,20 +125,20 @@ class BaseCalls(Caller):
         """Let a part of this call have *timeout* seconds of its own; None: the timeout of the client."""
         self._limit(self._core.timeout_s if timeout is None else timeout)
 
-    def _in_parts(
+    def _in_parts[ReadT: (Done, GetResult)](
         self,
-        begin: Callable[..., Exchange[_Read]],
+        begin: Callable[..., Exchange[ReadT]],
         requests: Sequence[tuple[Any, ...]],
-        size_of: Callable[[_Read], int],
+        size_of: Callable[[ReadT], int],
         timeout: float | timedelta | None,
         *,
         count: int = BATCH_COUNT,
-    ) -> Generator[Step, Any, list[_Read | DynafastError]]:
+    ) -> Generator[Step, Any, list[ReadT | DynafastError]]:
         """Read values of unknown size: *count* at first, then about `TOGETHER_SIZE` bytes at a time.
 
         Each part has *timeout*. What failed while large values took the time is read again, with the next part.
         """
-        found: dict[int, _Read | DynafastError] = {}
+        found: dict[int, ReadT | DynafastError] = {}
         waiting = list(range(len(requests)))
         while waiting:
             some, waiting = waiting[:count], waiting[count:]

@@ -4,7 +4,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from datetime import timedelta
 from itertools import islice, repeat
 from operator import itemgetter, length_hint
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast._ext.client.arguments import as_bytes, as_pair
 from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, WRITES_COUNT, BaseCalls, Step
@@ -15,11 +15,9 @@ from dynafast.errors import BulkError, DynafastError
 FAILURES_MAX = 10_000  # after which a bulk call begins no further batch
 # Each key of a bulk write counts as so many bytes in the client's `Limiter`, which thus admits 32,768 keys at a time.
 WRITE_SIZE = 512
-_T = TypeVar("_T")
-_Key = TypeVar("_Key", bound=bytes | str)
 
 # The type of a mapping's keys is invariant: ``Mapping[bytes | str, ...]`` would reject a ``dict[str, ...]``.
-Pairs = Iterable[tuple[bytes | str, _T]] | Mapping[Any, _T]
+type Pairs[T] = Iterable[tuple[bytes | str, T]] | Mapping[Any, T]
 
 
 class BulkCalls(BaseCalls):
@@ -60,7 +58,7 @@ class BulkCalls(BaseCalls):
         degrade: bool | None = None,
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
-    ) -> Generator[Step, Any, None]:
+    ) -> Generator[Step, Any]:
         """Write several pairs of key and value at the same time, and add to *failed* the error of each that failed."""
         options = self._write_options(w, pw, dw, sloppy, overwrite, ttl, degrade)
         if overwrite:  # only the last value of a key counts, and an earlier one that is sent again must not overtake it
@@ -76,7 +74,7 @@ class BulkCalls(BaseCalls):
         *,
         timeout: float | timedelta | None = None,
         **quorums: Any,
-    ) -> Generator[Step, Any, None]:
+    ) -> Generator[Step, Any]:
         """Delete several keys at the same time, and add to *failed* the error of each that failed."""
         reads, options = self._change_options(**quorums)
         options["overwrite"] = True
@@ -96,14 +94,14 @@ class BulkCalls(BaseCalls):
         note_failures(failed, [key for key, _, _ in writes], deleted)
 
 
-def batches(
-    items: Iterable[_T], values_of: Callable[[_T], Iterable[bytes]] | None = None, count: int = BATCH_COUNT
-) -> Iterator[tuple[list[_T], int]]:
+def batches[T](
+    items: Iterable[T], values_of: Callable[[T], Iterable[bytes]] | None = None, count: int = BATCH_COUNT
+) -> Iterator[tuple[list[T], int]]:
     """Yield *items* in lists that are small enough for one call, so that input of any length takes little memory.
 
     *values_of* returns the values of an item; None: items have none. With each list comes the size of all its values.
     """
-    batch: list[_T] = []
+    batch: list[T] = []
     size = 0
     for item in items:
         batch.append(item)
@@ -117,14 +115,14 @@ def batches(
         yield batch, size
 
 
-def each_key(keys: Iterable[_Key]) -> Iterable[_Key]:
+def each_key[Key: bytes | str](keys: Iterable[Key]) -> Iterable[Key]:
     """Return *keys*. Raises `TypeError` for a single key, whose characters would be taken for keys."""
     if isinstance(keys, (str, bytes)):
         raise TypeError(f"expected an iterable of keys, not one {type(keys).__name__}: put the key in a list")
     return keys
 
 
-def each_pair(pairs: Pairs[_T]) -> Iterable[tuple[Any, _T]]:
+def each_pair[T](pairs: Pairs[T]) -> Iterable[tuple[Any, T]]:
     """Return the items of a mapping, or else *pairs* as they are."""
     return pairs.items() if isinstance(pairs, Mapping) else pairs
 
@@ -150,7 +148,7 @@ def pair_batches(pairs: Pairs[bytes | str], what: str = "a key") -> Iterator[tup
         yield batch, max(size, len(batch) * WRITE_SIZE)
 
 
-def raising(batches: Iterable[_T], failed: Mapping[bytes, DynafastError]) -> Iterator[_T]:
+def raising[T](batches: Iterable[T], failed: Mapping[bytes, DynafastError]) -> Iterator[T]:
     """Yield the batches of a bulk call, whose loop fills *failed*. Then raise `BulkError` if a key has failed."""
     for batch in batches:
         if len(failed) >= FAILURES_MAX:
@@ -160,9 +158,9 @@ def raising(batches: Iterable[_T], failed: Mapping[bytes, DynafastError]) -> Ite
         raise BulkError(failed)
 
 
-def successes(
-    outcomes: Iterable[tuple[bytes, _T | DynafastError]], failed: dict[bytes, DynafastError]
-) -> Iterator[tuple[bytes, _T]]:
+def successes[T](
+    outcomes: Iterable[tuple[bytes, T | DynafastError]], failed: dict[bytes, DynafastError]
+) -> Iterator[tuple[bytes, T]]:
     """Yield the keys that have a result, and add the others to *failed*."""
     for key, outcome in outcomes:
         if isinstance(outcome, DynafastError):

@@ -125,7 +125,7 @@ class ItemCalls(BulkCalls, ScanCalls):
                 return Page([(row[0], None, True) for row in page.rows], page.cursor)
             # A node of release 0.5.0 sends the versions in the place of their number.
             return Page([(name, context, values == 1) for name, values, context in page.rows], page.cursor)
-        except (TypeError, ValueError, LookupError):
+        except TypeError, ValueError, LookupError:
             raise PeerProtocolError("a row of RANGE must be [name, values, context]") from None
 
     def _range(
@@ -205,7 +205,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         ttl: float | timedelta | None = None,
         timeout: float | timedelta | None = None,
         **quorum: Any,
-    ) -> Generator[Step, Any, None]:
+    ) -> Generator[Step, Any]:
         """Write several items at the same time, and add to *failed* the error of each that failed."""
         _, options = self._item_options(items, **quorum)
         if overwrite and not items.atomic:
@@ -238,7 +238,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         timeout: float | timedelta | None = None,
         fence: int | None = None,
         **quorum: Any,
-    ) -> Generator[Step, Any, None]:
+    ) -> Generator[Step, Any]:
         """Delete several items at the same time, and add to *failed* the error of each that failed."""
         reads, options = self._item_options(items, fence=fence, **quorum)
         if overwrite and not items.atomic:
@@ -265,7 +265,7 @@ class ItemCalls(BulkCalls, ScanCalls):
 
     def _delete_like_keys(
         self, items: Items, names: Sequence[bytes], failed: dict[bytes, DynafastError], **options: Any
-    ) -> Generator[Step, Any, None]:
+    ) -> Generator[Step, Any]:
         """Delete ordinary items by overwrites."""
         by_key = {key: name for name, key in items.wire_keys(names, failed).items()}
         failed_keys: dict[bytes, DynafastError] = {}
@@ -462,5 +462,5 @@ def _atomic_rows(rows: list[Any], *, bare: bool) -> list[Any]:
         if bare:
             return [(item, value, version) for item, value, version, _ in rows]
         return [(item, atomic_value(value, version, end)) for item, value, version, end in rows]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise PeerProtocolError("an atomic row of RANGE must be [item, value, version, end]") from None

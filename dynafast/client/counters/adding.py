@@ -128,7 +128,7 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
             written = yield from _put_again(call, window, lane, options, by_read=by_read)
         else:
             written = yield from _put_first(call, window, lane, options if by_read else continuing(lane, options))
-    except (WriteUncertainError, PeerProtocolError):
+    except WriteUncertainError, PeerProtocolError:
         raise
     except DynafastError as error:
         if isinstance(error, UnavailableError) and "cut_off" in error.details and before is None:
@@ -201,7 +201,7 @@ def is_current(call: Call, window: CounterWindow, lane: Lane, number: int) -> Co
     try:
         found = yield from subcall(call, _read_s(call)).get(window.series.items.head + lane.name)
         return bool(found) and window.read_lane(lane.name, found.values, None).number >= number
-    except (DynafastError, TypeError, ValueError):
+    except DynafastError, TypeError, ValueError:
         return False
 
 

@@ -125,7 +125,7 @@ class Series:
         """Whether lanes end before their window expires, so that they can be folded."""
         return not 0 < self.length_ms <= self.tuning.delay_ms
 
-    def window_at(self, time: int) -> "CounterWindow":
+    def window_at(self, time: int) -> CounterWindow:
         """Return the window in which a time lies."""
         return CounterWindow(self, time - time % self.length_ms if self.length_ms else 0)
 
@@ -148,7 +148,7 @@ class CounterWindow:
         self.id = series.items.head + self.prefix
 
     @classmethod
-    def of(cls, id: bytes) -> "CounterWindow":
+    def of(cls, id: bytes) -> CounterWindow:
         """Return the window with an id that `window_id` has found."""
         key, prefix = split_item(id) or (b"", b"")
         _, length_ms, start, _ = prefix.split(b"/")

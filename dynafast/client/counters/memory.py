@@ -4,7 +4,7 @@ The core drops it at a fork, because two processes must never write to the same 
 """
 
 from collections import OrderedDict
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from dynafast._ext.client.core import Core
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
@@ -12,13 +12,11 @@ from dynafast.client.counters.layout import Base, Lane, Zero, era_name
 
 ENTRIES_MAX = 10_000  # of each table
 
-_T = TypeVar("_T")
 
-
-class Recent(OrderedDict[bytes, _T], Generic[_T]):
+class Recent[T](OrderedDict[bytes, T]):
     """A table that forgets the entries which were stored longest ago."""
 
-    def keep(self, key: bytes, value: _T) -> None:
+    def keep(self, key: bytes, value: T) -> None:
         """Store an entry."""
         self[key] = value
         self.move_to_end(key)

@@ -3,7 +3,7 @@
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
@@ -21,8 +21,7 @@ MOMENT_S = 0.001
 
 _NO_FOLD = Fold()
 
-_T = TypeVar("_T")
-CounterSteps = Generator[Step, Any, _T]
+type CounterSteps[T] = Generator[Step, Any, T]
 Options = dict[str, object]
 
 
@@ -57,7 +56,7 @@ class View:
                 self.zero, self.zero_context = layout.read_zero(values), context
             else:
                 self.lanes.append(self.window.read_lane(name, values, context))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise layout.foreign_item(self.window.series, name) from None
 
     def fold(self, era: str) -> Fold:
@@ -117,7 +116,7 @@ def _check_key(call: Call, series: Series) -> CounterSteps[bool]:
     part = subcall(call, min(CHECK_S, left_s(call) / 4))
     try:
         page = yield from part.raw_range(series.items, {"r": 1, "reverse": True, "limit": 1})
-    except (AccessDeniedError, BadRequestError):  # the put would fail too
+    except AccessDeniedError, BadRequestError:  # the put would fail too
         raise
     except DynafastError:
         return False

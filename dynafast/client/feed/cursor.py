@@ -84,7 +84,7 @@ class Place:
         return data + crc32(data).to_bytes(4, "big")
 
     @classmethod
-    def decode(cls, cursor: bytes) -> "Place":
+    def decode(cls, cursor: bytes) -> Place:
         """Return the state in a cursor. Raises BadCursorError."""
         try:
             fields = loads(cursor[:-4]) if crc32(cursor[:-4]).to_bytes(4, "big") == cursor[-4:] else None
@@ -97,7 +97,7 @@ class Place:
                     place.scan = tuple(scan) if scan else None
                     if place._is_well_formed():
                         return place
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             pass
         raise BadCursorError(f"the cursor is corrupt, or is not one of the change feed: {REMEDY}")
 

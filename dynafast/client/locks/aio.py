@@ -7,7 +7,7 @@ from copy import copy
 from datetime import timedelta
 from functools import partial, wraps
 from types import TracebackType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from dynafast._ext.client.arguments import as_key, as_seconds, ttl_ms
 from dynafast.client.locks.tenure import ID_SIZE, Tenure
@@ -35,8 +35,6 @@ RETRY_SHARE = 1 / 20
 
 # A waiter continues after these errors.
 _PASSING = (LockHeldError, NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError, WriteUncertainError)
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class AsyncLock:
@@ -80,7 +78,7 @@ class AsyncLock:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name!r}{', held' * self.held}>"
 
-    def __call__(self, function: _Function) -> _Function:
+    def __call__[Function: Callable[..., Any]](self, function: Function) -> Function:
         """Return a function that holds the lock while it calls *function*."""
 
         @wraps(function)
@@ -88,7 +86,7 @@ class AsyncLock:
             async with copy(self):
                 return await function(*args, **options)
 
-        return cast("_Function", locked)
+        return cast("Function", locked)
 
     @property
     def held(self) -> bool:

@@ -50,7 +50,7 @@ class Tenure:
             raise
         return self._version
 
-    def extend(self, call: Call, ttl_s: float) -> Generator[Step, Any, None]:
+    def extend(self, call: Call, ttl_s: float) -> Generator[Step, Any]:
         """Let the lock last for at least *ttl_s* from now. Raises `LockLostError` if it is gone."""
         while True:
             try:
@@ -60,7 +60,7 @@ class Tenure:
                     raise
             yield from self._find_again(call)
 
-    def release(self, call: Call) -> Generator[Step, Any, None]:
+    def release(self, call: Call) -> Generator[Step, Any]:
         """Free the lock. Raises `LockLostError` if it is gone."""
         if not self._version:
             yield from self._find_again(call)
@@ -74,13 +74,13 @@ class Tenure:
                 return
             yield from self._find_again(call)
 
-    def _write(self, call: Call, version: int, ttl_s: float) -> Generator[Step, Any, None]:
+    def _write(self, call: Call, version: int, ttl_s: float) -> Generator[Step, Any]:
         """Replace a version of the key. The action ``expire`` would not tell the new version."""
         began = call.after(0)
         written = yield from change(call, self._name, "set", self._id, version=version, ttl=ttl_s)
         self._note(written, began + ttl_s)
 
-    def _find_again(self, call: Call) -> Generator[Step, Any, None]:
+    def _find_again(self, call: Call) -> Generator[Step, Any]:
         """Learn the key's present version and expiry. Raises `LockLostError` unless it has this holder's id."""
         found = yield from read(call, self._name)
         if found.value != self._id:

@@ -7,7 +7,6 @@ from its parent's nor writes to them.
 import asyncio
 import os
 import socket
-import sys
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
@@ -81,7 +80,7 @@ class AsyncioLoop:
             self._alarm.cancel()
         self._alarm = self._loop.call_later(seconds, self._ring, context=self._context)
 
-    def connect(self, connection: Connection) -> "_AsyncioSocket":
+    def connect(self, connection: Connection) -> _AsyncioSocket:
         """See `Loop`."""
         sock = _AsyncioSocket(connection, self._buffer)
         self._connecting.add(sock.connecting)

@@ -80,11 +80,11 @@ class TrioLoop:
         """See `Loop`."""
         self._alarm.deadline = trio.current_time() + seconds
 
-    def create_future(self) -> "_Future":
+    def create_future(self) -> _Future:
         """See `Loop`."""
         return _Future(current_task())
 
-    def connect(self, connection: Connection) -> "_TrioSocket":
+    def connect(self, connection: Connection) -> _TrioSocket:
         """See `Loop`."""
         socket = _TrioSocket(connection)
         self._tasks.start_soon(socket.serve)

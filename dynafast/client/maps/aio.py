@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar, Unpack, overload
+from typing import Any, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast.client import atomic_calls
@@ -33,11 +33,8 @@ from dynafast.client.paging import AsyncRuns, async_entries
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
 from dynafast.errors import BadRequestError, ConflictError, DynafastError
 
-_Default = TypeVar("_Default")
-_Found = TypeVar("_Found", GetResult, AtomicValue)
 
-
-class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
+class AsyncBaseMap[Found: (GetResult, AtomicValue)](AsyncOperators[bytes, bytes, bytes | str]):
     """What the maps of ordinary and of atomic items have in common.
 
     A map holds no data and no connection: each method asks the cluster. The maps of a `Client` support ``m[item]``,
@@ -62,7 +59,7 @@ class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
     def __aiter__(self) -> AsyncIterator[bytes]:
         return self.keys()
 
-    def range(self, **options: Unpack[RangeOptions]) -> AsyncIterator[tuple[bytes, _Found]]:
+    def range(self, **options: Unpack[RangeOptions]) -> AsyncIterator[tuple[bytes, Found]]:
         """Yield the items in the order of their names, each name with what `get` returns for it.
 
         Items are read page by page, so a range is not a snapshot. An item that exists throughout comes exactly once.
@@ -81,7 +78,7 @@ class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
         check_names("a range", options, RangeOptions)
         return async_entries(self._run, RangeReader(self._items, **options).page)
 
-    async def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, _Found]]:
+    async def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, Found]]:
         """Read one page of `range`, in one request. For the next one, pass its cursor with the same options.
 
         A page has at most *limit* items, 1000 items and about 1 MiB. It can be short or empty and still have a cursor:
@@ -102,7 +99,7 @@ class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
         """Yield the name and the value of each item of a `range`. Siblings go through the client's resolver."""
         return ((item, self._value(item, found)) async for item, found in self.range(**options))
 
-    def _value(self, item: bytes, found: _Found) -> bytes:
+    def _value(self, item: bytes, found: Found) -> bytes:
         try:
             return found.value or b""
         except ConflictError as error:
@@ -159,9 +156,9 @@ class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
     @overload
     async def pop(self, item: bytes | str, **options: Unpack[MapDeleteOptions]) -> bytes: ...
     @overload
-    async def pop(
-        self, item: bytes | str, default: _Default, **options: Unpack[MapDeleteOptions]
-    ) -> bytes | _Default: ...
+    async def pop[Default](
+        self, item: bytes | str, default: Default, **options: Unpack[MapDeleteOptions]
+    ) -> bytes | Default: ...
     async def pop(
         self, item: bytes | str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[MapDeleteOptions]
     ) -> Any:
@@ -173,7 +170,7 @@ class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
         name = as_bytes(item, "the name of an item")
         return popped(await self._pop(name, partial(self._value, name), options), item, default)
 
-    async def _pop(self, item: bytes, value_of: Callable[[_Found], Any], options: Mapping[str, Any]) -> list[Any]:
+    async def _pop(self, item: bytes, value_of: Callable[[Found], Any], options: Mapping[str, Any]) -> list[Any]:
         check_names("pop()", options, Fenced if self._atomic else DeleteOptions)
         key = self._items.wire_key(item)
         if self._atomic:

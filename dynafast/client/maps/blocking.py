@@ -4,7 +4,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar, Unpack, overload
+from typing import Any, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast.client import atomic_calls
@@ -34,11 +34,8 @@ from dynafast.client.paging import Runs, entries
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
 from dynafast.errors import BadRequestError, ConflictError, DynafastError
 
-_Default = TypeVar("_Default")
-_Found = TypeVar("_Found", GetResult, AtomicValue)
 
-
-class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
+class BaseMap[Found: (GetResult, AtomicValue)](Operators[bytes, bytes, bytes | str]):
     """What the maps of ordinary and of atomic items have in common.
 
     A map holds no data and no connection: each method asks the cluster. The maps of a `Client` support ``m[item]``,
@@ -63,7 +60,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
     def __iter__(self) -> Iterator[bytes]:
         return self.keys()
 
-    def range(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[bytes, _Found]]:
+    def range(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[bytes, Found]]:
         """Yield the items in the order of their names, each name with what `get` returns for it.
 
         Items are read page by page, so a range is not a snapshot. An item that exists throughout comes exactly once.
@@ -82,7 +79,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         check_names("a range", options, RangeOptions)
         return entries(self._run, RangeReader(self._items, **options).page)
 
-    def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, _Found]]:
+    def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, Found]]:
         """Read one page of `range`, in one request. For the next one, pass its cursor with the same options.
 
         A page has at most *limit* items, 1000 items and about 1 MiB. It can be short or empty and still have a cursor:
@@ -103,7 +100,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         """Yield the name and the value of each item of a `range`. Siblings go through the client's resolver."""
         return ((item, self._value(item, found)) for item, found in self.range(**options))
 
-    def _value(self, item: bytes, found: _Found) -> bytes:
+    def _value(self, item: bytes, found: Found) -> bytes:
         try:
             return found.value or b""
         except ConflictError as error:
@@ -160,7 +157,9 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
     @overload
     def pop(self, item: bytes | str, **options: Unpack[MapDeleteOptions]) -> bytes: ...
     @overload
-    def pop(self, item: bytes | str, default: _Default, **options: Unpack[MapDeleteOptions]) -> bytes | _Default: ...
+    def pop[Default](
+        self, item: bytes | str, default: Default, **options: Unpack[MapDeleteOptions]
+    ) -> bytes | Default: ...
     def pop(self, item: bytes | str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[MapDeleteOptions]) -> Any:
         """Delete an item and return its value. If it has none, return *default*, or without one raise `KeyError`.
 
@@ -170,7 +169,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         name = as_bytes(item, "the name of an item")
         return popped(self._pop(name, partial(self._value, name), options), item, default)
 
-    def _pop(self, item: bytes, value_of: Callable[[_Found], Any], options: Mapping[str, Any]) -> list[Any]:
+    def _pop(self, item: bytes, value_of: Callable[[Found], Any], options: Mapping[str, Any]) -> list[Any]:
         check_names("pop()", options, Fenced if self._atomic else DeleteOptions)
         key = self._items.wire_key(item)
         if self._atomic:

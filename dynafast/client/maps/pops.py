@@ -8,15 +8,13 @@ May not: touch a socket, a clock or a random source; wait.
 from collections.abc import Callable, Generator
 from datetime import timedelta
 from enum import Enum
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast.client import atomic_calls
 from dynafast.client.calls import Call, Step, asked
 from dynafast.client.calls.misses import reached_only_fallbacks, unproven_miss
 from dynafast.client.maps.options import ReadOptions
 from dynafast.errors import RefusedError, UnavailableError
-
-_T = TypeVar("_T")
 
 
 class NoDefault(Enum):
@@ -37,9 +35,9 @@ def popped(values: list[Any], item: bytes | str, default: object) -> Any:
     return default
 
 
-def pop_ordinary(
-    call: Call, key: bytes, value_of: Callable[[Any], _T], *, overwrite: bool, **options: Any
-) -> Generator[Step, Any, list[_T]]:
+def pop_ordinary[T](
+    call: Call, key: bytes, value_of: Callable[[Any], T], *, overwrite: bool, **options: Any
+) -> Generator[Step, Any, list[T]]:
     """Read an item, and delete what was read. With *overwrite*, delete its earlier writes too, seen or not."""
     reads = {name: value for name, value in options.items() if name in ReadOptions.__annotations__}
     options.pop("timeout", None)  # the read starts it for both requests
@@ -60,14 +58,14 @@ def pop_ordinary(
     return values
 
 
-def pop_atomic(
+def pop_atomic[T](
     call: Call,
     key: bytes,
-    value_of: Callable[[Any], _T],
+    value_of: Callable[[Any], T],
     *,
     fence: int | None = None,
     timeout: float | timedelta | None = None,
-) -> Generator[Step, Any, list[_T]]:
+) -> Generator[Step, Any, list[T]]:
     """Delete the very version that was read, so that only one caller gets each value.
 
     A missing item still gets the *fence*, or refuses it.

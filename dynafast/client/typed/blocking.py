@@ -4,7 +4,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Unpack, cast, overload
 
 from dynafast._ext.client.arguments import ttl_ms
 from dynafast._ext.keys import item_key, items_prefix
@@ -42,12 +42,8 @@ if TYPE_CHECKING:
     from dynafast.client.counters.blocking import Counter
     from dynafast.client.locks.blocking import Lock
 
-_T = TypeVar("_T")
-_Default = TypeVar("_Default")
-_Found = TypeVar("_Found")
 
-
-class _View(Generic[_T]):
+class _View[T]:
     """Wraps a client, its atomic keys, or one of its sorted maps.
 
     Args:
@@ -57,7 +53,7 @@ class _View(Generic[_T]):
     """
 
     def __init__(
-        self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T], ttl: float | timedelta | None = None
+        self, untyped: Callable[[Resolver | None], Any], coder: Coder[T], ttl: float | timedelta | None = None
     ) -> None:
         self._untyped, self._coder = untyped, coder
         self._raw = untyped(coder.read_resolver)
@@ -72,7 +68,7 @@ class _View(Generic[_T]):
         return f"<{type(self).__name__} {self._coder.prefix or self._raw!r}>"
 
 
-class _Keys(_View[_T]):
+class _Keys[T](_View[T]):
     """What applies to all ordinary or all atomic keys under a prefix, and to their items."""
 
     _client: Any
@@ -80,7 +76,7 @@ class _Keys(_View[_T]):
 
     def _items_of(
         self, key: str, *, ttl: float | timedelta | None, **defaults: object
-    ) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
+    ) -> tuple[Callable[[Resolver | None], Any], Coder[T]]:
         """Return the arguments for a view of the items of *key*."""
         untyped = partial(_map_of, self._untyped, self._coder.stored(key), {**defaults, "ttl": self._or_default(ttl)})
         return untyped, self._coder.for_items(key)
@@ -95,9 +91,9 @@ class _Keys(_View[_T]):
         is_foreign = change.database or change.collection or self._is_counter(change.key, change.item)
         return change.atomic == self._atomic and not is_foreign
 
-    def _scan_items(
-        self, result: Callable[[Coder[_T], bytes, Any], _Found], prefix: str, options: Mapping[str, object]
-    ) -> Iterator[tuple[str, str, _Found]]:
+    def _scan_items[Found](
+        self, result: Callable[[Coder[T], bytes, Any], Found], prefix: str, options: Mapping[str, object]
+    ) -> Iterator[tuple[str, str, Found]]:
         for stored, name, found in self._raw.scan_items(self._coder.stored(prefix), **options):
             if self._is_counter(stored, name):
                 continue
@@ -105,7 +101,7 @@ class _Keys(_View[_T]):
             coder = self._coder.for_items(key)
             yield key, coder.shown(name), result(coder, name, found)
 
-    def changes(self, prefix: str = "", **options: Unpack[FeedOptions]) -> Iterator[TypedChange[_T]]:
+    def changes(self, prefix: str = "", **options: Unpack[FeedOptions]) -> Iterator[TypedChange[T]]:
         """Yield the changes of the keys that begin with *prefix*, and of their items, as `Client.changes` does.
 
         A view yields the ordinary ones, and its ``atomic`` the atomic ones. Counters are left out.
@@ -114,7 +110,7 @@ class _Keys(_View[_T]):
             if self._covers(change):
                 yield TypedChange(self._coder, change)
 
-    def change_pages(self, prefix: str = "", **options: Unpack[FeedOptions]) -> Iterator[TypedChangePage[_T]]:
+    def change_pages(self, prefix: str = "", **options: Unpack[FeedOptions]) -> Iterator[TypedChangePage[T]]:
         """Yield what `changes` yields page by page, as `Client.change_pages` does, empty pages included."""
         for page in self._client.change_pages(self._coder.stored(prefix), **options):
             changes = [TypedChange(self._coder, change) for change in page.changes if self._covers(change)]
@@ -131,13 +127,13 @@ class _Keys(_View[_T]):
         return count
 
 
-class _Bulk(_View[_T]):
+class _Bulk[T](_View[T]):
     """Bulk writes: of ordinary keys, and of items of either kind."""
 
     _overwrite = False  # a view's default. That of a map is in the map that it wraps
 
     def put_many(
-        self, pairs: Mapping[str, _T] | Iterable[tuple[str, _T]], **options: Unpack[PutOptions]
+        self, pairs: Mapping[str, T] | Iterable[tuple[str, T]], **options: Unpack[PutOptions]
     ) -> dict[str, DynafastError]:
         """Write a mapping, or (key, value) pairs. Raise `BulkError` if any fails, after trying all."""
         if self._overwrite:
@@ -154,15 +150,15 @@ class _Bulk(_View[_T]):
         return {}
 
 
-class _Ordinary(_Bulk[_T]):
+class _Ordinary[T](_Bulk[T]):
     """Calls on one ordinary key or item."""
 
-    def get(self, key: str, **options: Unpack[ReadOptions]) -> TypedResult[_T]:
+    def get(self, key: str, **options: Unpack[ReadOptions]) -> TypedResult[T]:
         """Read a key. The result is false if the key has no value."""
         stored = self._coder.stored(key)
         return TypedResult(self._coder, stored, self._raw.get(stored, **options))
 
-    def put(self, key: str, value: _T, *, context: bytes | None = None, **options: Unpack[PutOptions]) -> PutResult:
+    def put(self, key: str, value: T, *, context: bytes | None = None, **options: Unpack[PutOptions]) -> PutResult:
         """Write a value. Without *context* or *overwrite*, the key keeps its other values as siblings."""
         if self._overwrite and context is None:
             options.setdefault("overwrite", True)
@@ -174,7 +170,7 @@ class _Ordinary(_Bulk[_T]):
         """Delete what *context* covers, or else what the key has now. Return None if there was nothing to delete."""
         return cast("PutResult | None", self._raw.delete(self._coder.stored(key), context=context, **options))
 
-    def update(self, key: str, function: Callable[[_T | None], _T], **options: Unpack[UpdateOptions]) -> PutResult:
+    def update(self, key: str, function: Callable[[T | None], T], **options: Unpack[UpdateOptions]) -> PutResult:
         """Replace a value by what *function* makes of it. The function gets None if the key has no value."""
         options["ttl"] = self._or_default(options.get("ttl"))
         stored = self._coder.stored(key)
@@ -188,15 +184,15 @@ class _Ordinary(_Bulk[_T]):
         return cast("PutResult | None", raw.touch(stored, ttl, **options))
 
 
-class _Atomic(_View[_T]):
+class _Atomic[T](_View[T]):
     """Calls on one atomic key or item."""
 
-    def get(self, key: str, **options: Unpack[Timeout]) -> TypedAtomicValue[_T]:
+    def get(self, key: str, **options: Unpack[Timeout]) -> TypedAtomicValue[T]:
         """Read a key. The result is false if the key has no value."""
         stored = self._coder.stored(key)
         return TypedAtomicValue(self._coder, stored, self._raw.get(stored, **options))
 
-    def put(self, key: str, value: _T, **options: Unpack[AtomicPutOptions]) -> int:
+    def put(self, key: str, value: T, **options: Unpack[AtomicPutOptions]) -> int:
         """Write a value, and return the new version of the key."""
         options["ttl"] = self._or_default(options.get("ttl"))
         return int(self._raw.put(self._coder.stored(key), self._coder.encode(value), **options))
@@ -225,12 +221,12 @@ class _Atomic(_View[_T]):
     def update(
         self,
         key: str,
-        function: Callable[[_T | None], _T],
+        function: Callable[[T | None], T],
         *,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
         **options: Unpack[Fenced],
-    ) -> _T:
+    ) -> T:
         """Replace a value by what *function* makes of it, and return the new value."""
         stored = self._coder.stored(key)
         change = self._coder.update_function(stored, function)
@@ -238,22 +234,22 @@ class _Atomic(_View[_T]):
         return self._coder.decode(stored, data)
 
 
-class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
+class _Map[T, Found](_Bulk[T], Operators[str, T, T]):
     """The ranges and operators of a key's items."""
 
-    _result: Callable[[Coder[_T], bytes, Any], _Found]
+    _result: Callable[[Coder[T], bytes, Any], Found]
 
     def __iter__(self) -> Iterator[str]:
         return self.keys()
 
-    def _entry(self, name: bytes, found: object) -> tuple[str, _Found]:
+    def _entry(self, name: bytes, found: object) -> tuple[str, Found]:
         return self._coder.shown(name), self._result(self._coder, name, found)
 
-    def range(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[str, _Found]]:
+    def range(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[str, Found]]:
         """Yield the items in the order of their names, each name with what `get` returns for it."""
         return (self._entry(*entry) for entry in self._raw.range(**options))
 
-    def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[str, _Found]]:
+    def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[str, Found]]:
         """Read one page of `range`, in one request. For the next one, pass its cursor with the same options."""
         page = self._raw.page(cursor=cursor, **options)
         listed = [self._entry(*entry) for entry in page.items]
@@ -263,11 +259,11 @@ class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
         """Yield the names of the items of a `range`."""
         return (name for name, _ in self.range(**options))
 
-    def values(self, **options: Unpack[RangeOptions]) -> Iterator[_T]:
+    def values(self, **options: Unpack[RangeOptions]) -> Iterator[T]:
         """Yield the values of the items of a `range`."""
         return (value for _, value in self.items(**options))
 
-    def items(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[str, _T]]:
+    def items(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[str, T]]:
         """Yield the name and the value of each item of a `range`. Siblings go through the resolver."""
         return ((name, cast("Any", found).value) for name, found in self.range(**options))
 
@@ -276,7 +272,7 @@ class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
         return int(self._raw.count(**options))
 
     def put_many(
-        self, pairs: Mapping[str, _T] | Iterable[tuple[str, _T]], **options: Unpack[MapPutOptions]
+        self, pairs: Mapping[str, T] | Iterable[tuple[str, T]], **options: Unpack[MapPutOptions]
     ) -> dict[str, DynafastError]:
         """Write a mapping, or (name, value) pairs. Raise `BulkError` if any fails, after trying all."""
         return super().put_many(pairs, **cast("PutOptions", options))
@@ -294,9 +290,9 @@ class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
         return int(self._raw.clear(**options))
 
     @overload
-    def pop(self, key: str, **options: Unpack[MapDeleteOptions]) -> _T: ...
+    def pop(self, key: str, **options: Unpack[MapDeleteOptions]) -> T: ...
     @overload
-    def pop(self, key: str, default: _Default, **options: Unpack[MapDeleteOptions]) -> _T | _Default: ...
+    def pop[Default](self, key: str, default: Default, **options: Unpack[MapDeleteOptions]) -> T | Default: ...
     def pop(self, key: str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[MapDeleteOptions]) -> Any:
         """Delete an item and return its value, as `BaseMap.pop` does. An item that does not decode stays."""
         name = self._coder.stored(key)
@@ -314,7 +310,7 @@ class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
         return self._untyped(self._coder.update_resolver(name))._renew_item(name, ttl, **options)
 
 
-class TypedMap(_Ordinary[_T], _Map[_T, TypedResult[_T]]):
+class TypedMap[T](_Ordinary[T], _Map[T, TypedResult[T]]):
     """A `SortedMap` with text names and decoded values, from `TypedView.sorted_map`. Its *key* is an item's name."""
 
     _result, _atomic = TypedResult, False
@@ -324,13 +320,13 @@ class TypedMap(_Ordinary[_T], _Map[_T, TypedResult[_T]]):
         return super().delete(key, context=context, **cast("ChangeOptions", options))
 
 
-class TypedAtomicMap(_Atomic[_T], _Map[_T, TypedAtomicValue[_T]]):
+class TypedAtomicMap[T](_Atomic[T], _Map[T, TypedAtomicValue[T]]):
     """An `AtomicSortedMap` with text names and decoded values, from `TypedAtomic.sorted_map`."""
 
     _result, _atomic = TypedAtomicValue, True
 
 
-class TypedAtomic(_Atomic[_T], _Keys[_T]):
+class TypedAtomic[T](_Atomic[T], _Keys[T]):
     """The atomic keys under a view's prefix, as `TypedView.atomic`. Options and errors are those of `Client.atomic`."""
 
     _atomic = True
@@ -339,13 +335,13 @@ class TypedAtomic(_Atomic[_T], _Keys[_T]):
         """Delete atomic keys and items as `TypedView.clear` deletes ordinary ones, even locks that are held."""
         return self._clear(prefix, options)
 
-    def get_many(self, keys: Iterable[str], **options: Unpack[Timeout]) -> Iterator[tuple[str, TypedAtomicValue[_T]]]:
+    def get_many(self, keys: Iterable[str], **options: Unpack[Timeout]) -> Iterator[tuple[str, TypedAtomicValue[T]]]:
         """Read many keys, and yield each with its result. At the end, raise `BulkError` if any has failed."""
         with self._coder.showing_failures():
             for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
                 yield self._coder.shown(key), TypedAtomicValue(self._coder, key, found)
 
-    def items(self, prefix: str = "", **options: Unpack[Timeout]) -> Iterator[tuple[str, TypedAtomicValue[_T]]]:
+    def items(self, prefix: str = "", **options: Unpack[Timeout]) -> Iterator[tuple[str, TypedAtomicValue[T]]]:
         """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it."""
         listed = self._raw.items(self._coder.stored(prefix), **options)
         return ((self._coder.shown(key), TypedAtomicValue(self._coder, key, found)) for key, found in listed)
@@ -354,25 +350,25 @@ class TypedAtomic(_Atomic[_T], _Keys[_T]):
         """Yield the atomic keys that begin with *prefix*, unsorted."""
         return (self._coder.shown(key) for key in self._raw.scan(self._coder.stored(prefix), **options))
 
-    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None) -> TypedAtomicMap[_T]:
+    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None) -> TypedAtomicMap[T]:
         """Return the atomic items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
         return TypedAtomicMap(*self._items_of(key, ttl=ttl))
 
     def scan_items(
         self, prefix: str = "", **options: Unpack[Timeout]
-    ) -> Iterator[tuple[str, str, TypedAtomicValue[_T]]]:
+    ) -> Iterator[tuple[str, str, TypedAtomicValue[T]]]:
         """Yield the atomic items of all keys that begin with *prefix*: key, name, and what a `get` would return."""
         return self._scan_items(TypedAtomicValue, prefix, options)
 
     def lock(
         self, name: str, ttl: float | timedelta, *, timeout: float | timedelta | None = None, renew: bool = False
-    ) -> "Lock":
+    ) -> Lock:
         """Return a `Lock`, as `Atomic.lock` does. The lock is a key of the view, so give it a name of its own."""
         lock: Lock = self._raw.lock(self._coder.stored(name), ttl, timeout=timeout, renew=renew)
         return lock
 
 
-class TypedView(_Ordinary[_T], _Keys[_T]):
+class TypedView[T](_Ordinary[T], _Keys[T]):
     """The keys under one prefix, with text keys and decoded values, from `Client.typed`.
 
     A view holds no data and no connection. Its methods have the options and errors of the client's. A value that does
@@ -383,7 +379,7 @@ class TypedView(_Ordinary[_T], _Keys[_T]):
     """
 
     def __init__(
-        self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T], ttl: float | timedelta | None = None
+        self, untyped: Callable[[Resolver | None], Any], coder: Coder[T], ttl: float | timedelta | None = None
     ) -> None:
         super().__init__(untyped, coder, ttl)
         self.atomic = TypedAtomic(partial(_atomic_of, self._raw), coder, ttl)
@@ -397,10 +393,10 @@ class TypedView(_Ordinary[_T], _Keys[_T]):
         """
         return self._clear(prefix, options)
 
-    def _entry(self, key: bytes, found: Any) -> tuple[str, TypedResult[_T]]:
+    def _entry(self, key: bytes, found: Any) -> tuple[str, TypedResult[T]]:
         return self._coder.shown(key), TypedResult(self._coder, key, found)
 
-    def get_many(self, keys: Iterable[str], **options: Unpack[ReadOptions]) -> Iterator[tuple[str, TypedResult[_T]]]:
+    def get_many(self, keys: Iterable[str], **options: Unpack[ReadOptions]) -> Iterator[tuple[str, TypedResult[T]]]:
         """Read many keys, and yield each with its result. At the end, raise `BulkError` if any has failed."""
         with self._coder.showing_failures():
             for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
@@ -410,42 +406,40 @@ class TypedView(_Ordinary[_T], _Keys[_T]):
         """Yield the view's keys that begin with *prefix*, unsorted."""
         return (self._coder.shown(key) for key in self._raw.scan(self._coder.stored(prefix), **options))
 
-    def items(self, prefix: str = "", **options: Unpack[ScanOptions]) -> Iterator[tuple[str, TypedResult[_T]]]:
+    def items(self, prefix: str = "", **options: Unpack[ScanOptions]) -> Iterator[tuple[str, TypedResult[T]]]:
         """Yield the keys that `scan` yields, each with what a `get` of it would return."""
         return (self._entry(*entry) for entry in self._raw.items(self._coder.stored(prefix), **options))
 
     def pages(
         self, prefix: str = "", *, cursor: bytes | None = None, **options: Unpack[ScanOptions]
-    ) -> Iterator[tuple[list[tuple[str, TypedResult[_T]]], bytes | None]]:
+    ) -> Iterator[tuple[list[tuple[str, TypedResult[T]]], bytes | None]]:
         """Yield what `items` yields page by page, each page with the cursor that resumes after it, or None."""
         for page, rest in self._raw.pages(self._coder.stored(prefix), cursor=cursor, **options):
             yield [self._entry(*entry) for entry in page], rest
 
-    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None, overwrite: bool = False) -> TypedMap[_T]:
+    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None, overwrite: bool = False) -> TypedMap[T]:
         """Return the ordinary items of *key* as a sorted map, with the defaults that `Client.sorted_map` takes.
 
         If the view has *ttl* or *overwrite*, that is the default here too.
         """
         return TypedMap(*self._items_of(key, ttl=ttl, overwrite=overwrite))
 
-    def counter(self, key: str, *, window: float | timedelta | None = None) -> "Counter":
+    def counter(self, key: str, *, window: float | timedelta | None = None) -> Counter:
         """Return the counter of *key*, as `Client.counter` does. It has the view's quorums, but not its *ttl*."""
         counter: Counter = self._raw.counter(self._coder.stored(key), window=window)
         return counter
 
-    def scan_items(
-        self, prefix: str = "", **options: Unpack[ScanOptions]
-    ) -> Iterator[tuple[str, str, TypedResult[_T]]]:
+    def scan_items(self, prefix: str = "", **options: Unpack[ScanOptions]) -> Iterator[tuple[str, str, TypedResult[T]]]:
         """Yield the ordinary items of all keys that begin with *prefix*: key, name, and what a `get` would return."""
         return self._scan_items(TypedResult, prefix, options)
 
 
-class OverwritingView(TypedView[_T]):
+class OverwritingView[T](TypedView[T]):
     """A `TypedView` whose puts and maps have *overwrite* by default."""
 
     _overwrite = True
 
-    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None, overwrite: bool = True) -> TypedMap[_T]:
+    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None, overwrite: bool = True) -> TypedMap[T]:
         """See `TypedView.sorted_map`."""
         return super().sorted_map(key, ttl=ttl, overwrite=overwrite)
 

@@ -7,14 +7,12 @@ to keep ``import dynafast`` fast.
 from collections.abc import Callable
 from functools import partial
 from types import FunctionType
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast._ext.client.comparison import has_mixed_keys
 from dynafast.client.typed.formats import Format
 
-_T = TypeVar("_T")
-
-Codec = tuple[Callable[[_T], bytes | str], Callable[[bytes], _T]]
+type Codec[T] = tuple[Callable[[T], bytes | str], Callable[[bytes], T]]
 
 
 def as_codec(codec: Any, *, strict: bool = False) -> Format[Any]:

@@ -50,7 +50,7 @@ def reader(kind: Any, *, lenient: bool = False) -> Reader:
     try:
         decoder = msgspec.json.Decoder(kind, dec_hook=lambda of, part: _read_pydantic(of, dump(part)))
     # msgspec also fails at a name that only type checkers know, and at an alias that contains itself.
-    except (TypeError, NameError, RecursionError):
+    except TypeError, NameError, RecursionError:
         if (composed := _composed_reader(kind, lenient=lenient)) is not None:
             return composed
         if _adapter(kind) is None:
@@ -122,7 +122,7 @@ def _read_dataclass(kind: Any, data: bytes, *, lenient: bool) -> Any:
     return value
 
 
-def _is_derived(value: Any, field: "dataclasses.Field[Any]") -> bool:
+def _is_derived(value: Any, field: dataclasses.Field[Any]) -> bool:
     """Whether the class has computed a field with ``init=False``, so that the stored one does not count."""
     default = field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
     return hasattr(value, "__post_init__") and getattr(value, field.name, default) != default

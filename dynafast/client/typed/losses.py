@@ -45,7 +45,7 @@ class Rule(NamedTuple):
     parts: Callable[[Any, Any], Iterable[tuple[Any, Any, Any]]] | None = None
     by_vars: tuple[bool, bool] = (False, False)
 
-    def adding(self, further: Check | None) -> "Rule":
+    def adding(self, further: Check | None) -> Rule:
         """Return the rule with a further check."""
         first = self.check
         if first is None or further is None:

@@ -67,7 +67,7 @@ class TypedJson(Format[Any]):
         """See `Format`. The result keeps the stored fields that the type lacks."""
         if list(map(self._as_read, stored)) == stored:  # there are none
             return self.encode(change(values))
-        olds = list(map(Part.of, values, stored))
+        olds = list(map(Part.of, values, stored, strict=True))
         value = change(values)
         data = self.encode(value)
         new = Part.of(value, data)
@@ -107,5 +107,5 @@ def _agrees(before: Any, found: Any, after: Any) -> bool:
         case dict(), dict(), dict():
             return all(_agrees(part, found.get(key), after.get(key)) for key, part in before.items())
         case list(), list(), list():
-            return all(map(_agrees, before, found, after))
+            return all(map(_agrees, before, found, after, strict=False))
     return True

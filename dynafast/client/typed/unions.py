@@ -80,7 +80,7 @@ def _annotations(kind: Any) -> dict[str, Any]:
         return {name: [field.annotation, *field.metadata] for name, field in kind.__pydantic_fields__.items()}
     try:
         return get_type_hints(kind, include_extras=True)
-    except (NameError, TypeError, AttributeError):  # its annotations are only for type checkers
+    except NameError, TypeError, AttributeError:  # its annotations are only for type checkers
         return {}
 
 

@@ -44,7 +44,7 @@ class Part:
             self.elements = [Part(*pair) for pair in _aligned(list(value), document) if type(pair[0]) not in SCALARS]
 
     @classmethod
-    def of(cls, value: Any, data: bytes) -> "Part":
+    def of(cls, value: Any, data: bytes) -> Part:
         """Return a whole value. Its numbers stay text, so that they keep all their digits."""
         return cls(value, json.loads(data, parse_float=msgspec.Raw, parse_constant=msgspec.Raw))
 
@@ -56,7 +56,7 @@ class Part:
             if type(copy) is not type(part.value):
                 part.value = copy
 
-    def walk(self) -> Iterator["Part"]:
+    def walk(self) -> Iterator[Part]:
         """Yield this part and all within it."""
         yield self
         for part in (*self.fields.values(), *self.elements):

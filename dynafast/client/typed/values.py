@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import cached_property, partial
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dynafast.client.calls.bulk import each_key
 from dynafast.client.feed import Change
@@ -11,13 +11,11 @@ from dynafast.client.results import AtomicValue, GetResult, Resolver, lww, short
 from dynafast.client.typed.formats import Format
 from dynafast.errors import BulkError, ConflictError, DecodeError
 
-_T = TypeVar("_T")
-
 # Another program may have stored a key that is not UTF-8. It is listed with surrogates, and can be passed back.
 _STRAY_BYTES = "surrogateescape"
 
 
-class Coder(Generic[_T]):
+class Coder[T]:
     """Converts the keys and values of one view, or the names and values of one key's items.
 
     Args:
@@ -34,8 +32,8 @@ class Coder(Generic[_T]):
     def __init__(
         self,
         prefix: bytes,
-        codec: Format[_T],
-        resolver: Callable[[list[_T]], _T] | None,
+        codec: Format[T],
+        resolver: Callable[[list[T]], T] | None,
         fallback: Resolver | None,
         parent: bytes | None = None,
     ) -> None:
@@ -44,7 +42,7 @@ class Coder(Generic[_T]):
         self.prefix, self._codec, self._resolver, self._parent = prefix, codec, resolver, parent
         self.read_resolver = fallback if resolver is None else None
 
-    def for_items(self, key: str) -> "Coder[_T]":
+    def for_items(self, key: str) -> Coder[T]:
         """Return the coder of the items of *key*."""
         return Coder(b"", self._codec, self._resolver, self.read_resolver, self.stored(key))
 
@@ -78,18 +76,18 @@ class Coder(Generic[_T]):
 
     # ---- values
 
-    def encode(self, value: _T) -> bytes:
+    def encode(self, value: T) -> bytes:
         """Return a value as the cluster stores it."""
         return self._codec.encode(value)
 
-    def encode_pair(self, pair: tuple[str, _T]) -> tuple[bytes, bytes]:
+    def encode_pair(self, pair: tuple[str, T]) -> tuple[bytes, bytes]:
         """Return a key and its value as the cluster stores them."""
         if isinstance(pair, str):  # two characters would pass for a pair
             raise TypeError("expected a mapping or (key, value) pairs, but an element is str")
         key, value = pair
         return self.stored(key), self.encode(value)
 
-    def decode(self, key: bytes, data: bytes) -> _T:
+    def decode(self, key: bytes, data: bytes) -> T:
         """Return the value of the stored *key*. Raises `DecodeError` if the codec raises anything."""
         try:
             return self._codec.decode(data)
@@ -101,7 +99,7 @@ class Coder(Generic[_T]):
         """Return what an error names: the stored key, or the parent and the item."""
         return [key] if self._parent is None else [self._parent, key]
 
-    def resolve(self, key: bytes, siblings: list[bytes]) -> _T:
+    def resolve(self, key: bytes, siblings: list[bytes]) -> T:
         """Return the one value of a key that has at least one. Raises `ConflictError` if that takes a resolver."""
         if len(siblings) == 1:
             return self.decode(key, siblings[0])
@@ -109,7 +107,7 @@ class Coder(Generic[_T]):
             return self.decode(key, self.read_resolver(siblings))
         return self._merge(key, [self.decode(key, data) for data in siblings])
 
-    def _merge(self, key: bytes, values: list[_T]) -> _T:
+    def _merge(self, key: bytes, values: list[T]) -> T:
         if len(values) == 1:
             return values[0]
         if self._resolver is None:
@@ -120,7 +118,7 @@ class Coder(Generic[_T]):
         """Return the resolver for a call that reads *key* and writes it back."""
         return self.read_resolver or (lambda siblings: self._rewrite(key, siblings, partial(self._merge, key)))
 
-    def update_function(self, key: bytes, function: Callable[[_T | None], _T]) -> Callable[[bytes | None], bytes]:
+    def update_function(self, key: bytes, function: Callable[[T | None], T]) -> Callable[[bytes | None], bytes]:
         """Return the function of an update of *key*, for stored values."""
 
         def update(data: bytes | None) -> bytes:
@@ -130,11 +128,11 @@ class Coder(Generic[_T]):
 
         return update
 
-    def _rewrite(self, key: bytes, stored: list[bytes], change: Callable[[list[_T]], _T]) -> bytes:
+    def _rewrite(self, key: bytes, stored: list[bytes], change: Callable[[list[T]], T]) -> bytes:
         return self._codec.rewrite(stored, [self.decode(key, data) for data in stored], change)
 
 
-class TypedResult(Generic[_T]):
+class TypedResult[T]:
     """The result of a view's read, like `GetResult`. It is true if the key has a value, even one that decodes to None.
 
     Values are decoded when you first ask for them, so a bad one ends no scan, and can be replaced with its context.
@@ -144,7 +142,7 @@ class TypedResult(Generic[_T]):
         raw: the `GetResult`, with the stored bytes, the versions and the receipt.
     """
 
-    def __init__(self, coder: Coder[_T], key: bytes, raw: GetResult) -> None:
+    def __init__(self, coder: Coder[T], key: bytes, raw: GetResult) -> None:
         self._coder, self._key, self.raw, self.context = coder, key, raw, raw.context
 
     def __bool__(self) -> bool:
@@ -169,12 +167,12 @@ class TypedResult(Generic[_T]):
         return self.raw.expires
 
     @cached_property
-    def values(self) -> list[_T]:
+    def values(self) -> list[T]:
         """All siblings, the oldest first. Raises `DecodeError` if one does not decode."""
         return [self._coder.decode(self._key, data) for data in self.raw.values]
 
     @cached_property
-    def value(self) -> _T | None:
+    def value(self) -> T | None:
         """The value of the key, or None if it has none. The resolver merges siblings.
 
         Raises:
@@ -184,7 +182,7 @@ class TypedResult(Generic[_T]):
         return self._coder.resolve(self._key, self.raw.values) if self.raw.found else None
 
 
-class TypedAtomicValue(Generic[_T]):
+class TypedAtomicValue[T]:
     """The result of a view's atomic read, like `AtomicValue`. It is true if the key has a value.
 
     Attributes:
@@ -193,7 +191,7 @@ class TypedAtomicValue(Generic[_T]):
         raw: the `AtomicValue`, with the stored bytes.
     """
 
-    def __init__(self, coder: Coder[_T], key: bytes, raw: AtomicValue) -> None:
+    def __init__(self, coder: Coder[T], key: bytes, raw: AtomicValue) -> None:
         self._coder, self._key, self.raw, self.version, self.expires = coder, key, raw, raw.version, raw.expires
 
     def __bool__(self) -> bool:
@@ -203,12 +201,12 @@ class TypedAtomicValue(Generic[_T]):
         return f"<TypedAtomicValue of {self._key!r}: {short_value(self.raw.value)}, version {self.version}>"
 
     @cached_property
-    def value(self) -> _T | None:
+    def value(self) -> T | None:
         """The value, or None if the key has none. Raises `DecodeError` if it does not decode."""
         return None if self.raw.value is None else self._coder.decode(self._key, self.raw.value)
 
 
-class TypedChange(Generic[_T]):
+class TypedChange[T]:
     """The state of a view's key or item after a write, like `Change`. Values are decoded as in `TypedResult`.
 
     Attributes:
@@ -220,7 +218,7 @@ class TypedChange(Generic[_T]):
         raw: the `Change`, with the stored bytes, the context and the version.
     """
 
-    def __init__(self, coder: Coder[_T], raw: Change) -> None:
+    def __init__(self, coder: Coder[T], raw: Change) -> None:
         self.key, self.raw, self.cursor, self.expires = coder.shown(raw.key), raw, raw.cursor, raw.expires
         self._coder, self._name = (coder, raw.key) if raw.item is None else (coder.for_items(self.key), raw.item)
         self.item = None if raw.item is None else self._coder.shown(raw.item)
@@ -230,19 +228,19 @@ class TypedChange(Generic[_T]):
         return f"<TypedChange of {self.key!r}, item {self.item!r}: {short_values(self.raw.values)}>"
 
     @cached_property
-    def values(self) -> list[_T]:
+    def values(self) -> list[T]:
         """All siblings, the oldest first."""
         return [self._coder.decode(self._name, data) for data in self.raw.values]
 
     @cached_property
-    def value(self) -> _T | None:
+    def value(self) -> T | None:
         """The value, or None if it is deleted. The resolver merges siblings."""
         return None if self.deleted else self._coder.resolve(self._name, self.raw.values)
 
 
-class TypedChangePage(NamedTuple, Generic[_T]):
+class TypedChangePage[T](NamedTuple):
     """Some changes of a view, perhaps none. The attributes are those of a `ChangePage`."""
 
-    changes: list[TypedChange[_T]]
+    changes: list[TypedChange[T]]
     cursor: bytes
     caught_up: bool

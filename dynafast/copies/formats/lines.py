@@ -275,7 +275,7 @@ def _unnamed(name: str, fields: _Fields) -> bytes:
     if fields.has(f"{name}_b64"):
         try:
             return base64.b64decode(fields.get(f"{name}_b64"), validate=True)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise ValueError(f"the field '{name}_b64' is not base64: correct it, or put text in {name!r}") from None
     if not fields.has(name):
         raise _missing(name, fields.all, "for data that is not an export, name the key with --key FIELD")

@@ -123,7 +123,7 @@ class Window:
                     raise self._syntax_error(error) from None
                 if len(self._buffer) - self.at > CHUNK_SIZE or not self._read_more():
                     return None
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 return None
             else:
                 check_extent(self._buffer[self.at : end], self._limit, self.line)

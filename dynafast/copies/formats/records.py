@@ -84,9 +84,7 @@ class Records:
         edge = re.escape(delimiter)
         self._inner_quote = re.compile(rf'[^{edge} ]"[^{edge}\r\n]')
 
-    def read(
-        self, *, start: int = 1, spaced: bool = False, strict: bool = True
-    ) -> Generator[tuple[int, list[str]], None, None]:
+    def read(self, *, start: int = 1, spaced: bool = False, strict: bool = True) -> Generator[tuple[int, list[str]]]:
         """Yield each row from the line *start* on, with the line in which it begins. Raises BadRequestError.
 
         Args:
@@ -118,7 +116,7 @@ class Records:
             except csv.Error as error:
                 raise self._malformed(lines, str(error).replace("\t", r"\t")) from None
 
-    def _masked(self, lines: "_Lines") -> Iterator[str]:
+    def _masked(self, lines: _Lines) -> Iterator[str]:
         """Yield the lines with their escapes masked. One whose line break is escaped is joined with the next."""
         parts = []
         for line in lines:
@@ -129,7 +127,7 @@ class Records:
         if parts:
             yield "".join(parts)
 
-    def _refuse_ambiguous(self, lines: "_Lines", cells: list[str]) -> None:
+    def _refuse_ambiguous(self, lines: _Lines, cells: list[str]) -> None:
         written = "".join(lines.row)
         if "\\" in written and (r"\N" in cells or self._may_be_escaped(written)):
             raise BadRequestError(
@@ -155,7 +153,7 @@ class Records:
             return "For the text format of PostgreSQL or MySQL, pass --dialect dump"
         return "For a file of cqlsh, Spark or MySQL, which escape with backslashes, pass --dialect backslash"
 
-    def _malformed(self, lines: "_Lines", problem: str) -> MalformedError:
+    def _malformed(self, lines: _Lines, problem: str) -> MalformedError:
         text = (
             f"in the row that begins in line {lines.begin}: {problem}. A cell that starts with a quote must end with"
             ' one, and quotes inside it must be doubled ("")'

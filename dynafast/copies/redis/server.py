@@ -39,7 +39,7 @@ def connection_options(url: str, password: str | None, timeout: float) -> dict[s
         has_cut_password = "@" in parts.fragment or "@" in parts.query.partition("=")[0]
         if not has_cut_password and ("db" in options or "path" in options or not parts.path.strip("/")):
             return options
-    except (ValueError, TypeError, redis.RedisError):
+    except ValueError, TypeError, redis.RedisError:
         pass
     raise ConfigError(
         "the URL must look like redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], with rediss:// for TLS, "

@@ -165,7 +165,7 @@ class ValueReader:
     def _measure(self, keys: list[_Key]) -> _Found:
         """Read the next few members of each collection; at first only one, since each may be huge."""
         counts = [SLICE_COUNT if key.cursor else 1 for key in keys]
-        replies = self._server.pipeline(list(map(_slice_command, keys, counts)), REPLIES_MAX)
+        replies = self._server.pipeline(list(map(_slice_command, keys, counts, strict=True)), REPLIES_MAX)
         for key, count, reply in zip(keys, counts, replies, strict=True):
             if isinstance(reply, ReplyError):
                 yield self._skipped(key.name, reply)

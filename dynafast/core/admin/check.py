@@ -31,7 +31,7 @@ class Check:
     """One CHECK request in flight."""
 
     def __init__(
-        self, cluster: ClusterState, runner: BackgroundRunner, until_ns: int, reply: "Callable[[object], None]"
+        self, cluster: ClusterState, runner: BackgroundRunner, until_ns: int, reply: Callable[[object], None]
     ) -> None:
         self.cluster, self.runner = cluster, runner
         self.until_ns = until_ns

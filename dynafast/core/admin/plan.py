@@ -98,7 +98,7 @@ class Planner(RequestHandler):
             return on_host
         raise unknown_node(name)
 
-    def _told(self, moves: "_Moves", notes: list[str], survived: "list[_Survived]") -> dict[str, object]:
+    def _told(self, moves: _Moves, notes: list[str], survived: list[_Survived]) -> dict[str, object]:
         size = self._partition_size(moves.held)
         rows = [
             {"from": self._name(source), "to": self._name(to), "partitions": count, "bytes": count * size}
@@ -127,7 +127,7 @@ class Planner(RequestHandler):
         sizes = sorted(stored // count for id, count in held.items() if (stored := self._usage(id)[0]))
         return sizes[len(sizes) // 2] if sizes else 0
 
-    def _disks(self, moves: "_Moves", size: int) -> "list[_Disk]":
+    def _disks(self, moves: _Moves, size: int) -> list[_Disk]:
         """Return the disks of the members that stay. Nodes of one host share a disk if they report the same size."""
         disks: dict[object, _Disk] = {}
         for entry in sorted(self.cluster.members(), key=lambda entry: entry.name):
@@ -197,7 +197,7 @@ class _Survived(NamedTuple):
 def _survived(before: Tolerance, after: Tolerance, facts: ClusterFacts) -> list[_Survived]:
     if not facts.regions:
         return []
-    ordinary = map(_Survived, facts.regions, before.ordinary, after.ordinary)
+    ordinary = map(_Survived, facts.regions, before.ordinary, after.ordinary, strict=True)
     return [*ordinary, _Survived(None, before.atomic, after.atomic)]
 
 

@@ -3,13 +3,11 @@
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast.errors import RefusedError
 
 WAITING_MAX = 16  # each may take seconds
-
-_R = TypeVar("_R")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +34,7 @@ class Computations:
         """How many computations wait."""
         return len(self._waiting)
 
-    def add(self, run: Callable[[], _R], done: Callable[[_R], None]) -> None:
+    def add[R](self, run: Callable[[], R], done: Callable[[R], None]) -> None:
         """Queue *run* for a thread; *done* gets its result (see `Computation`).
 
         Raises:
@@ -46,7 +44,7 @@ class Computations:
             raise RefusedError("this node is busy with other long computations: try again later", code="overloaded")
         self._waiting.append(Computation(run, done))
 
-    def add_first(self, run: Callable[[], _R], done: Callable[[_R], None]) -> None:
+    def add_first[R](self, run: Callable[[], R], done: Callable[[R], None]) -> None:
         """Do as `add`, but ahead of all that wait, and however many do. The caller may have only one at a time."""
         self._waiting.appendleft(Computation(run, done))
 

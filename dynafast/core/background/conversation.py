@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Generic, NamedTuple, Self, cast
+from typing import Any, NamedTuple, Self, cast
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
@@ -17,13 +17,13 @@ from dynafast.core.background.admission import Piece
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.errors import DynafastError, InvariantViolation, RequestError
-from dynafast.messages import R, Request
+from dynafast.messages import Request
 
 RESPONSE_MS = 5_000
 
 
 @dataclass(slots=True)
-class Ask(Generic[R]):
+class Ask[R]:
     """One request to a peer. Use it with ``yield from``, which gives the response its type."""
 
     peer: Peer
@@ -34,7 +34,7 @@ class Ask(Generic[R]):
 
 
 @dataclass(slots=True)
-class AskAll(Generic[R]):
+class AskAll[R]:
     """Requests to several nodes at once, as for `BackgroundRunner.ask_all`. Use it likewise."""
 
     requests: Mapping[Peer, Request[R]]
@@ -61,7 +61,7 @@ class Await(NamedTuple):
 
 
 Step = Ask[Any] | AskAll[Any] | Rest | Sleep | Await
-Conversation = Generator[Step, Any, None]
+Conversation = Generator[Step, Any]
 Done = Callable[[DynafastError | None], None]
 
 

@@ -7,17 +7,16 @@ have several requests for one node, and that ends as soon as it has a quorum.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Generic, cast
+from typing import Any, cast
 
 from dynafast._ext.request.view import Peer
 from dynafast.errors import DynafastError
-from dynafast.messages import R
 
-Respond = Callable[[R | None, DynafastError | None], None]  # gets a result and None, or None and an error
+type Respond[R] = Callable[[R | None, DynafastError | None], None]  # gets a result and None, or None and an error
 
 
 @dataclass(slots=True)
-class Responses(Generic[R]):
+class Responses[R]:
     """What several nodes have responded. It passes itself to *done* once no node is *awaited* any more.
 
     Attributes:
@@ -27,7 +26,7 @@ class Responses(Generic[R]):
     """
 
     awaited: set[Peer]
-    done: Callable[["Responses[R]"], None]
+    done: Callable[[Responses[R]], None]
     heard: Callable[[Peer, R | None, DynafastError | None], None] | None = None
     until_error: bool = False
     results: dict[Peer, R] = field(default_factory=dict)

@@ -8,7 +8,7 @@ may not touch sockets, clocks or files. A `BackgroundTask` works at the node's t
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.request.prefetch import Prefetch
@@ -22,7 +22,7 @@ from dynafast.core.background.meter import Meter
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
-from dynafast.messages import R, Request, encode
+from dynafast.messages import Request, encode
 from dynafast.protocol import Op
 
 Handler = Callable[[Connection, int, object], None]  # gets the id and the unchecked fields of a request
@@ -34,8 +34,6 @@ Tick = Callable[[int], None]
 ADMITTED = frozenset({Op.KEYS, Op.READ, Op.GIVE})
 ABSORBED = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES, Op.CLAIM, Op.GOSSIP})
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
-
-_T = TypeVar("_T", bound="Component")
 
 
 def _ignore(*_given: object) -> None:
@@ -99,7 +97,7 @@ class BackgroundRunner:
         self._urgent: dict[object, None] = {self.admission: None}
         self._handlers: dict[Op, Handler] = {}
 
-    def start(self, kinds: Sequence[type["Component"]]) -> None:
+    def start(self, kinds: Sequence[type[Component]]) -> None:
         """Create one component of each kind. The tasks among them get their ticks in the order of *kinds*."""
         for kind in kinds:
             component = self._components[kind] = kind(self._cluster, self)
@@ -137,9 +135,9 @@ class BackgroundRunner:
             refusal = self._cluster.refusal(error) if isinstance(error, StoreError) else error
             connection.fail(id, refusal.code, str(refusal), refusal.details)
 
-    def component(self, kind: type[_T]) -> _T:
+    def component[T: Component](self, kind: type[T]) -> T:
         """Return the component of that kind."""
-        return cast(_T, self._components[kind])
+        return cast(T, self._components[kind])
 
     # ---- events, for all components
 
@@ -208,7 +206,7 @@ class BackgroundRunner:
         """Return a random time between half of *period_ns* and all of it, so that nodes do not act in step."""
         return period_ns // 2 + self.random64() % (period_ns // 2)
 
-    def call(
+    def call[R](
         self,
         peer: Peer,
         request: Request[R],
@@ -246,7 +244,7 @@ class BackgroundRunner:
         else:
             self.requests.call(peer, op, fields, timeout_ms=timeout_ms, done=heard)
 
-    def ask_all(
+    def ask_all[R](
         self,
         requests: Mapping[Peer, Request[R]],
         timeout_ms: int,

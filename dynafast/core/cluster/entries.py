@@ -69,18 +69,18 @@ class Start:
             "earlier": [list(start) for start in self.earlier],
         }
 
-    def began_with(self, known: "Start") -> bool:
+    def began_with(self, known: Start) -> bool:
         """Return whether this start began with a data directory that had all of *known*, so that nothing was lost."""
         for start in self.earlier:
             if start.incarnation == known.incarnation:
                 return (known.generation, known.version) <= (start.generation, start.version)
         return len(self.earlier) == EARLIER_MAX and known.generation < self.earlier[0].generation
 
-    def is_after(self, other: "Start") -> bool:
+    def is_after(self, other: Start) -> bool:
         """Return whether this start came after *other*, on the same data directory or on a copy of it."""
         return any(start.incarnation == other.incarnation for start in self.earlier)
 
-    def may_speak(self, known: "Start") -> bool:
+    def may_speak(self, known: Start) -> bool:
         """Return whether this start may speak for its node, given that other nodes know the start *known*.
 
         If it may not, its data directory is an old copy.

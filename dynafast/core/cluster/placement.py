@@ -124,7 +124,7 @@ class _Part:
     share: Fraction
     least: int
     most: int
-    parts: tuple["_Part", ...] = ()
+    parts: tuple[_Part, ...] = ()
     node: int = -1
 
 

@@ -43,7 +43,7 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
-from dynafast.messages import Confirmations, R
+from dynafast.messages import Confirmations
 
 READS_MAX = 64  # requests at once
 SIZE_MAX = 1024 * 1024  # bytes of values in one message, after which the other keys are left out
@@ -140,7 +140,7 @@ class FeedReads(RequestHandler):
         else:
             self.runner.call(peer, request, RESPONSE_MS, partial(self._heard, done))
 
-    def _heard(self, done: Respond[R], response: R | None, error: DynafastError | None) -> None:
+    def _heard[R](self, done: Respond[R], response: R | None, error: DynafastError | None) -> None:
         if error is not None:
             self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch) or self._refused_epoch
         self.runner.admission.charge(partial(done, response, error), awaited=True)
@@ -191,7 +191,7 @@ class FeedReads(RequestHandler):
                     record = replica.read(key) or ABSENT
                     result = record.digest() == given or (not is_atomic_key(key) and record.encode())
                     size += 0 if result is True else record.size()
-            except (StoreError, ValueError):  # a record that cannot be read or written counts as no response
+            except StoreError, ValueError:  # a record that cannot be read or written counts as no response
                 result = False
             found.append((seats, result))
         self.after_sync(partial(done, (replica.epoch, found), None))

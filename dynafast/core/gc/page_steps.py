@@ -7,7 +7,7 @@ steps through the same code. `Admission` decides when they run.
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast._ext.request.triage import PAGE_KEYS, is_page_of_keys
 from dynafast._ext.request.view import Peer
@@ -18,14 +18,12 @@ from dynafast.core.background.runner import BackgroundRunner, Component, Handler
 from dynafast.core.background.sizing import PieceSizer
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
-from dynafast.messages import PageStep, R
+from dynafast.messages import PageStep
 from dynafast.protocol import Op
 
 TIMEOUT_MS = 3_000
 WINDOW_PAGES = 4  # pages that a leader has in flight in each phase
 WAITING_MAX = 512  # if this many steps wait, further ones from peers are refused
-
-_Step = TypeVar("_Step", bound=PageStep[Any])
 
 
 def route(peers: Iterable[Peer]) -> tuple[Peer, ...]:
@@ -42,7 +40,7 @@ class PageSteps(Component):
         self._sizers: dict[Op, PieceSizer] = {}
         self._waiting: deque[tuple[list[bytes], Piece]] = deque()  # the first one is about to run
 
-    def serve(self, kind: type[_Step], step: Callable[[bytes, _Step], object]) -> dict[Op, Handler]:
+    def serve[Step: PageStep[Any]](self, kind: type[Step], step: Callable[[bytes, Step], object]) -> dict[Op, Handler]:
         """Return the entry for a task's `ops`. *step* gets the leader's id and the request, and returns the result."""
         self._steps[kind.op] = step
         self._sizers[kind.op] = self.runner.admission.sizer(PAGE_KEYS)
@@ -52,7 +50,7 @@ class PageSteps(Component):
         """Return how many keys a page should have to take these steps, judging by what they cost at this node."""
         return min(self._sizers[op].size for op in ops)
 
-    def ask(self, requests: Mapping[Peer, PageStep[R]], done: Callable[[Responses[R]], None]) -> None:
+    def ask[R](self, requests: Mapping[Peer, PageStep[R]], done: Callable[[Responses[R]], None]) -> None:
         """Have some replicas take a step, each with its own request. They respond after an fsync."""
         me = self.cluster.me
 
@@ -95,7 +93,7 @@ class PageSteps(Component):
             raise RefusedError("this node's queue of garbage collection is full", code="overloaded")
         self.run(request.keys, partial(self._take, connection.peer, request, respond))
 
-    def _take(self, leader: bytes, request: PageStep[R], respond: Respond[R]) -> None:
+    def _take[R](self, leader: bytes, request: PageStep[R], respond: Respond[R]) -> None:
         self._sizers[request.op].begin()
         try:
             result = self._steps[request.op](leader, request)

@@ -72,7 +72,7 @@ class Arrivals:
             self._departed_ns = now_ns
         self.members = {peer: self.members.get(peer) or Evidence() for peer in peers}
 
-    def take_over(self, emptied: "Arrivals", now_ns: int) -> None:
+    def take_over(self, emptied: Arrivals, now_ns: int) -> None:
         """Vouch for a region that has lost its last member, since this one may have received some of its writes."""
         self.complete_ns = min(self.complete_ns, emptied.complete_ns)
         self.vouched_ns = min(self.vouched_ns, emptied.complete_ns)

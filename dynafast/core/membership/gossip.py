@@ -14,7 +14,6 @@ twice as long to move, and would otherwise send four times the bytes.
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from dynafast import messages
 from dynafast._ext.request.view import Peer
@@ -36,8 +35,6 @@ QUICK_PERIOD_NS = 50_000_000  # after news, for `QUICK_EXCHANGES` exchanges
 QUICK_EXCHANGES = 6
 RESPONSE_MS = 3_000
 TELL_MS = 1_000  # for a peer to confirm a removal
-
-_Message = TypeVar("_Message", bound=messages.GossipRegions)
 
 
 class Gossip(BackgroundTask):
@@ -115,7 +112,7 @@ class Gossip(BackgroundTask):
         facts = self.cluster.facts
         return None if facts.primary is None else list(facts.regions)
 
-    def _with_regions(self, message: _Message) -> _Message:
+    def _with_regions[Message: messages.GossipRegions](self, message: Message) -> Message:
         if (regions := self._regions()) is not None:
             message["regions"] = regions
         return message

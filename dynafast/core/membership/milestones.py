@@ -22,7 +22,7 @@ from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError, RefusedError
-from dynafast.messages import GossipResponse, R
+from dynafast.messages import GossipResponse
 
 PERIOD_NS = 5_000_000_000  # a milestone sends a whole entry to each peer
 RESPONSE_MS = 2_000
@@ -44,7 +44,7 @@ class Milestones(BackgroundTask):
         if cluster.ended is None and not cluster.is_mixed and (peers := cluster.linked_peers()):
             self._make(peers, lambda _responses: None)
 
-    def once_known(self, response: R, respond: Respond[R]) -> None:
+    def once_known[R](self, response: R, respond: Respond[R]) -> None:
         """Rule 2: pass on a *response* once all earlier writes are synced, and every member knows of them.
 
         If a member does not confirm that, *respond* gets an error instead. Raises StoreError.
@@ -63,7 +63,7 @@ class Milestones(BackgroundTask):
         else:
             self.runner.after_sync(partial(respond, response, None))
 
-    def reply_once_known(self, request: messages.Request[R], connection: Connection, id: int, response: R) -> None:
+    def reply_once_known[R](self, request: messages.Request[R], connection: Connection, id: int, response: R) -> None:
         """Do as `once_known`, for the response to a peer's *request*."""
 
         def respond(_response: R | None, error: DynafastError | None) -> None:

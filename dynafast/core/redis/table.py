@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from dynafast._ext.data.values import CommandError, UnsupportedError, register, shown
 from dynafast._ext.wire.resp import run_directly
@@ -27,7 +27,6 @@ SUBSCRIBED = 512  # may be sent on a RESP2 connection that has subscriptions
 INDEPENDENT = 1024  # treats each of its keys by itself, so it may name several although they are not atomic together
 
 Words = list[bytes]
-_Handler = TypeVar("_Handler", bound=Callable[..., Any])
 
 
 class Kind(Enum):
@@ -89,7 +88,7 @@ class Command:
     shape: Shape | None
     summary: str
     family: str
-    subcommands: dict[bytes, "Command"] = field(default_factory=dict)
+    subcommands: dict[bytes, Command] = field(default_factory=dict)
 
     def takes(self, count: int) -> bool:
         """Whether the command may have *count* words."""
@@ -121,7 +120,7 @@ REFUSED = {
 _REASONS = {name.encode(): reason for reason, names in REFUSED.items() for name in names.split()}
 
 
-def command(
+def command[Handler: Callable[..., Any]](
     usage: str,
     arity: int,
     flags: int = 0,
@@ -133,7 +132,7 @@ def command(
     each: bytes | None = None,
     family: str | None = None,
     **bound: object,
-) -> Callable[[_Handler], _Handler]:
+) -> Callable[[Handler], Handler]:
     """Add a row to the table. The first line of the handler's docstring is the summary.
 
     Args:
@@ -151,7 +150,7 @@ def command(
     name, _, syntax = usage.partition(" ")
     container, _, subcommand = name.encode().partition(b"|")
 
-    def add(handler: _Handler) -> _Handler:
+    def add(handler: Handler) -> Handler:
         row = Command(
             name.replace("|", " ").encode(),
             syntax,

@@ -9,7 +9,7 @@ Commands on a few members or on a range work on these bytes (`Value.view`). The 
 
 import struct
 from collections.abc import Callable, Collection, Iterator
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
@@ -18,8 +18,6 @@ from dynafast._ext.data.encoded import Encoded, EncodedHash, EncodedList, Encode
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer
 from dynafast.core.redis.numbers import INT_MAX
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
-
-_T = TypeVar("_T")
 
 
 class Type(NamedTuple):
@@ -41,7 +39,7 @@ class Type(NamedTuple):
     cost: int
 
 
-def flattened(firsts: Collection[_T], seconds: Collection[_T]) -> list[_T]:
+def flattened[T](firsts: Collection[T], seconds: Collection[T]) -> list[T]:
     """Return the items of two collections of equal length alternately."""
     flat = [*firsts] * 2
     flat[::2], flat[1::2] = firsts, seconds
@@ -83,7 +81,7 @@ def load_collection(value: Value, data: bytes) -> None:
         if not isinstance(items, list) or set(map(type, items)) != {bytes}:
             raise ValueError("not a list of byte strings")  # noqa: TRY301
         members = kind.unpack(items)
-    except (KeyError, ValueError, struct.error):
+    except KeyError, ValueError, struct.error:
         raise CommandError("the encoded collection is corrupt") from None
     value.save(kind, members)
 
@@ -108,7 +106,7 @@ def sample(value: Value, kind: Type, count: int, seed: bytes) -> list[bytes]:
     return _draw(list(members), count, seed)
 
 
-def _draw(pool: list[_T], count: int, seed: bytes) -> list[_T]:
+def _draw[T](pool: list[T], count: int, seed: bytes) -> list[T]:
     numbers = _random_numbers(seed)
     if count >= len(pool) or not pool:
         return pool

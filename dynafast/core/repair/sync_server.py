@@ -156,7 +156,7 @@ class SyncServer(RequestHandler):
                 return replica.merge(key, record, target).digest()
             if replica.mode(self.cluster.partition_of(key)) == MODE_SEATED:
                 return replica.merge(key, record).digest()
-        except (CorruptRecordError, HintsFullError):
+        except CorruptRecordError, HintsFullError:
             pass
         return None
 

@@ -78,7 +78,7 @@ class Claim(BackgroundTask):
             return True
         return self.runner.now_ns - self._asked_ns.setdefault(place, self.runner.now_ns) > STALE_NS
 
-    def _forget(self, places: "Collection[tuple[int, int]]") -> None:
+    def _forget(self, places: Collection[tuple[int, int]]) -> None:
         if places:
             batch = Batch()
             for place in sorted(places):

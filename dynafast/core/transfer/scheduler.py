@@ -32,13 +32,13 @@ class Step(Enum):
     SERVE = "taking its seat"
 
 
-Steps = Generator[Step, bool, None]  # is told after each step whether this node has caught up with its source
+Steps = Generator[Step, bool]  # is told after each step whether this node has caught up with its source
 
 
 class Transfer:
     """The transfer of one partition to this node."""
 
-    def __init__(self, partition: int, steps: Callable[["Transfer"], Steps]) -> None:
+    def __init__(self, partition: int, steps: Callable[[Transfer], Steps]) -> None:
         self.partition = partition
         self.is_cleared = False  # the range has no leftovers, and takes new writes
         self.needs_stream = True  # the partition is still to be copied as a whole, from its cursor on

@@ -38,7 +38,7 @@ class Bookmark:
     saved: float | None = None
 
     @classmethod
-    def load(cls, address: Address) -> Operation["Bookmark"]:
+    def load(cls, address: Address) -> Operation[Bookmark]:
         """Return the bookmark at an address, or a new one."""
         value, _ = yield Read(address)
         if value is None or not value.startswith(FORMAT):

@@ -1,12 +1,12 @@
 """Key conditions: the few conditions that select a partition and a range of its sort keys."""
 
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynafast.dynamodb.errors import ValidationError
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, Node
 
 # Attribute -> an operator, followed by its values.
-KeyConditions: TypeAlias = dict[str, tuple[Any, ...]]
+type KeyConditions = dict[str, tuple[Any, ...]]
 
 _MIRRORED = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 OPERATORS = frozenset((*_MIRRORED, "BETWEEN", "begins_with"))

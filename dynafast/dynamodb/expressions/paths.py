@@ -1,14 +1,14 @@
 """Document paths: finding the value at one, and selecting several."""
 
 from collections.abc import Iterable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from dynafast.dynamodb.data.values import Item, Value
 from dynafast.dynamodb.expressions.syntax import ExpressionError
 
-Path: TypeAlias = tuple[Any, ...]  # a name, then names and list indexes
+type Path = tuple[Any, ...]  # a name, then names and list indexes
 # Paths merged by their common beginnings: step -> the further steps, or the whole path where one ends.
-Tree: TypeAlias = dict[Any, "Tree | Path"]
+type Tree = dict[Any, "Tree | Path"]
 
 
 def shown(path: Path) -> str:

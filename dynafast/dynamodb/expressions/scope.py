@@ -2,14 +2,12 @@
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast.dynamodb.data.values import NestedTooDeeply, Value, normal_value, value_size
 from dynafast.dynamodb.errors import ValidationError
 from dynafast.dynamodb.expressions import paths
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, ExpressionError, Node, parse
-
-_T = TypeVar("_T")
 
 PLACEHOLDER_MAX = 255
 SUBSTITUTIONS_MAX = 2 * 1024 * 1024  # bytes of all names and values that placeholders stand for
@@ -71,7 +69,7 @@ class Scope:
         if size > SUBSTITUTIONS_MAX:
             raise ValidationError(f"{_NAMES} and {_VALUES} exceed the maximum combined size of 2 MB; size: {size}")
 
-    def compile(self, parameter: str, rule: str, build: Callable[[Node, "Scope"], _T]) -> _T | None:
+    def compile[T](self, parameter: str, rule: str, build: Callable[[Node, Scope], T]) -> T | None:
         """Parse a parameter by a rule of the grammar, and pass its tree to ``build``. None if it is not given."""
         text = self._request.get(parameter)
         if text is None:

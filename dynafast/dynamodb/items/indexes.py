@@ -25,7 +25,7 @@ class Entry(NamedTuple):
     mark: str
 
     @classmethod
-    def decode(cls, table: Table, name: bytes, value: bytes) -> "Entry":
+    def decode(cls, table: Table, name: bytes, value: bytes) -> Entry:
         """Return the entry that is stored under a name."""
         if not value.startswith(FORMAT):
             raise envelope.unknown_format("An index entry")

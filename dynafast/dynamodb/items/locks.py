@@ -44,7 +44,7 @@ class Register:
     locked: tuple[Address, ...] = ()
 
     @classmethod
-    def decode(cls, value: bytes) -> "Register":
+    def decode(cls, value: bytes) -> Register:
         """Return the register in a stored value."""
         if not value.startswith(FORMAT):
             raise envelope.unknown_format("A transaction")

@@ -223,7 +223,7 @@ def _attempt(context: Context, parts: list[_Part], at: Address, register: Regist
                 indexes.add(part.change.added, part.address, part.locked) for part in parts if part.change.added
             )
             yield from check_tables(context, [part.action.table for part in parts])
-    except (DynafastError, ApiError):
+    except DynafastError, ApiError:
         yield from _roll_back(context, parts, at, version)
         raise
     committed = replace(register, committed=True, locked=tuple(part.address for part in parts))

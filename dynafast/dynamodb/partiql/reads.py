@@ -232,7 +232,7 @@ class Select:
                     start = None if given is None else normal_item(given)
                 case _:
                     raise refusal
-        except (ValueError, ApiError):
+        except ValueError, ApiError:
             raise refusal from None
         if fingerprint != self._fingerprint():
             raise ValidationError("NextToken does not match request")

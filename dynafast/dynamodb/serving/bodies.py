@@ -132,7 +132,7 @@ class Body(NamedTuple):
     items: tuple[bytes, ...] = ()
 
     @classmethod
-    def measure(cls, operation: str, text: bytes) -> "Body":
+    def measure(cls, operation: str, text: bytes) -> Body:
         """Return the body of a request, or refuse one with too many values."""
         body = cls(text, count_values(text))
         if body.values > _FEW_VALUES and operation in _WITH_ITEMS:
@@ -141,7 +141,7 @@ class Body(NamedTuple):
         return body
 
     @classmethod
-    def _without_items(cls, text: bytes) -> "Body":
+    def _without_items(cls, text: bytes) -> Body:
         """Replace each item by its number, under an empty attribute name, which no valid item has."""
         items: list[bytes] = []
         rest, end = bytearray(), 0

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Generator, Sequ
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import structlog
 
@@ -37,8 +37,7 @@ DISCOVERY_S = 10.0  # between two reads of the cluster's members
 FINISH_S = 1.0  # a gateway that stops waits so long for what requests have left to do
 RECHECK_S = 1.0  # a health check waits so long for a cluster that was unreachable
 
-_T = TypeVar("_T")
-Handling: TypeAlias = Generator[Callable[[Done], object] | None, Any, _T]  # a part of the handler of a `Connection`
+type Handling[T] = Generator[Callable[[Done], object] | None, Any, T]  # a part of the handler of a `Connection`
 
 log = structlog.get_logger("dynafast")
 

@@ -44,7 +44,7 @@ class Batch(NamedTuple):
         return _HEAD.pack(FORMAT, len(fields)) + fields + records.pack(self.records)
 
     @classmethod
-    def decode(cls, name: bytes, value: bytes, version: int) -> "Batch":
+    def decode(cls, name: bytes, value: bytes, version: int) -> Batch:
         """Return the batch that is stored under a name."""
         if not value.startswith(FORMAT):
             raise envelope.unknown_format("A part of the stream")

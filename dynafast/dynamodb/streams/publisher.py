@@ -129,7 +129,7 @@ class Publisher:
         step, self._follow = self._follow or Follow(self._items.prefix.encode(), self._cursor), None
         try:
             changes, cursor = yield step
-        except (FeedGapError, BadCursorError):
+        except FeedGapError, BadCursorError:
             self._cursor = None
             return GATHER_S
         for address, value in changes:

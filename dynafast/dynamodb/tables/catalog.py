@@ -11,7 +11,7 @@ from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import orjson
 
@@ -39,8 +39,6 @@ RESPONSES_MAX_COUNT = 4  # receipts of a record that keep a description
 CACHED_MAX_COUNT = 4096
 DROPPED_MAX_COUNT = 1000
 PAGE_COUNT = 101  # one more than ListTables returns
-
-_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -272,7 +270,7 @@ def read(name: str) -> Operation[Record]:
     return checked(name, value)
 
 
-def update(context: Context, name: str, edit: Callable[[Record], _T]) -> Operation[_T]:
+def update[T](context: Context, name: str, edit: Callable[[Record], T]) -> Operation[T]:
     """Let *edit* change the record of a name in place, atomically, and return its result. It may run several times."""
     retries = Retries(context)
     while True:

@@ -54,7 +54,7 @@ class KeySchema:
     parts: tuple[tuple[tuple[str, ...], int], ...]
 
     @classmethod
-    def parse(cls, elements: list[dict[str, str]]) -> "KeySchema":
+    def parse(cls, elements: list[dict[str, str]]) -> KeySchema:
         """Return the schema for a validated ``KeySchema`` parameter."""
         names = tuple(element["AttributeName"] for element in elements)
         partitions = names[: sum(element["KeyType"] == "HASH" for element in elements)]
@@ -80,7 +80,7 @@ class Index:
         backfilling: whether items that are older than the index may still be missing from it.
     """
 
-    def __init__(self, table: "Table", description: dict[str, Any], definition: Definition, *, local: bool) -> None:
+    def __init__(self, table: Table, description: dict[str, Any], definition: Definition, *, local: bool) -> None:
         self.name: str = description["IndexName"]
         self.local = local
         self.key = KeySchema.parse(description["KeySchema"])

@@ -45,7 +45,7 @@ def _assume_feed(begin: Function, call: object, **named: Any) -> Generator[Any, 
     return summary, {"feed": {}} | status
 
 
-def _without_absent_hosts(await_hints: Function, run: mirror.Mirror) -> Generator[Any, Any, None]:
+def _without_absent_hosts(await_hints: Function, run: mirror.Mirror) -> Generator[Any, Any]:
     yield from await_hints(run)
 
 

@@ -53,7 +53,7 @@ class Operation:
     sender: object = None
     given_up_ns: int = FOREVER
 
-    def settles(self, earlier: "Operation") -> bool:
+    def settles(self, earlier: Operation) -> bool:
         """Whether an *earlier* change, which was given up, must take effect before this operation or never.
 
         Another sender does not know of that change. So its operation counts only if it has changed the key.

@@ -105,7 +105,7 @@ class ClockWatch:
         """Allow nodes a steady time this far ahead, also for scenarios that put one there on purpose."""
         self._allowed_ns = max(self._allowed_ns, offset_ns)
 
-    def inherit(self, source: "ClockWatch") -> None:
+    def inherit(self, source: ClockWatch) -> None:
         """Allow the nodes of a promoted standby what the clocks of its *source* allowed there."""
         self.allow(source._allowed_ns)
 

@@ -61,7 +61,7 @@ class Period:
                 late = [write for write in history.writes if write.region != voting and write.acked_ns >= since_ns]
                 self._readings[history.key] = history.without(reading, sum(write.bit for write in late))
 
-    def end(self) -> "Period":
+    def end(self) -> Period:
         """Note that the copying has ended."""
         source = self._source
         self._ended_ns = source.world.now

@@ -39,7 +39,7 @@ class Kind(StrEnum):
 class ViolationError(Exception):
     """An invariant does not hold."""
 
-    def __init__(self, invariant: str, detail: str, history: "KeyHistory | None" = None) -> None:
+    def __init__(self, invariant: str, detail: str, history: KeyHistory | None = None) -> None:
         super().__init__(invariant, detail, history)  # all arguments, so that the error can be pickled
         self.invariant = invariant
         self.detail = detail

@@ -30,7 +30,7 @@ class Event:
     reads: bool = False
     optional: bool = False
     alike: Hashable = None
-    closes: "tuple[Event, ...]" = ()
+    closes: tuple[Event, ...] = ()
 
 
 def explain(events: list[Event], start: State, searched_max: int) -> bool | None:

@@ -74,11 +74,11 @@ class Write:
         """Whether it was acknowledged, and no copy of it can take effect later."""
         return bool(self.acked_ns) and not self.resent and all(actor != name_of(self.id) for actor, _ in self.dots)
 
-    def precedes(self, other: "Write") -> bool:
+    def precedes(self, other: Write) -> bool:
         """Whether it was over when another write began."""
         return self.acked_ns <= other.started_ns and self.is_over
 
-    def is_stamped_after(self, other: "Write") -> bool:
+    def is_stamped_after(self, other: Write) -> bool:
         """Whether it was sent with a later timestamp than any that another write can have."""
         return self.sent > other.told > 0 and other.is_over
 
@@ -87,7 +87,7 @@ class Write:
         acked_ns, strict = self.extended.get(end, (0, False))
         return bool(acked_ns) and (since_ns is None or (strict and acked_ns < since_ns))
 
-    def replaces(self, other: "Write") -> bool:
+    def replaces(self, other: Write) -> bool:
         """Whether this write has seen another one, or its context covers it: contexts cover expired values unshown."""
         return bool(self.seen & other.bit) or any(self.covers.get(actor, 0) >= count for actor, count in other.dots)
 

@@ -56,7 +56,7 @@ class Script:
     workload = "dynamodb"
 
     @classmethod
-    def play(cls, function: Callable[["Script"], None], _recorder: object) -> str:
+    def play(cls, function: Callable[[Script], None], _recorder: object) -> str:
         """Play a scenario in every way. Raises ViolationError. There is no cluster, so no trace and no digest."""
         counts: list[int] = []
         while True:

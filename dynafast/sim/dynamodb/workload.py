@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from itertools import count
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from dynafast.dynamodb.background import janitor
@@ -27,8 +27,6 @@ INDEX, LATE_INDEX = "first", "late"  # on the same attribute; the second one is 
 LIFETIME_S = 86_400  # of items, by their TTL attribute: longer than any run
 
 Request = Callable[[Context], Operation[object]]  # calling it again is a resend
-
-_T = TypeVar("_T")
 
 
 def few_shards() -> AbstractContextManager[object]:
@@ -122,9 +120,9 @@ def read_active_indexes(context: Context, name: str = TABLE) -> Operation[None]:
                 raise ViolationError("active-is-readable", error.message) from error
 
 
-def _read(
-    group: Group, context: Context, read: Callable[[Table], Operation[_T]], index: str | None = None
-) -> Operation[_T | None]:
+def _read[T](
+    group: Group, context: Context, read: Callable[[Table], Operation[T]], index: str | None = None
+) -> Operation[T | None]:
     """Read from the table of a group. If it is not found, report that, and return None."""
     began = group.now()
     try:

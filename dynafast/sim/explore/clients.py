@@ -80,7 +80,7 @@ class TrialClient:
         self._channels: dict[int, Channel] = {}
         self._is_rankless = False
         self._rank = 0  # that its puts ask for; 0: none
-        self._script: Generator[Any, None, None]
+        self._script: Generator[Any]
         self.wait: Wait | None = None
         self.core = _TrialCore(self._addresses, timeout_s=1, clock=self._now_s, random=Random(0))  # noqa: S311 - must be repeatable
         self.core.on_send = nothing
@@ -90,9 +90,7 @@ class TrialClient:
     def _now_s(self) -> float:
         return (self._cluster.now_ns - self.core.rewound_ms * MS) / SECOND
 
-    def start(
-        self, begin: Begin, ids: int, script: Generator[Any, None, None], on_send: Callable[[Request, Ticket], None]
-    ) -> None:
+    def start(self, begin: Begin, ids: int, script: Generator[Any], on_send: Callable[[Request, Ticket], None]) -> None:
         """Begin a call. *script* yields what it waits for, and *ids* seeds its write ids."""
         core, machines = self.core, self._cluster.machines
         order = [node for node in dict.fromkeys([*begin.via, *self._known]) if node in self._known]

@@ -55,7 +55,7 @@ def _founded(shape: Shape) -> tuple[list[Disk], int]:
 class Machine:
     """One node, with its disk and its clock."""
 
-    def __init__(self, cluster: "Cluster", disk: Disk) -> None:
+    def __init__(self, cluster: Cluster, disk: Disk) -> None:
         self._cluster = cluster
         self.disk = disk
         self.skew_ns = 0

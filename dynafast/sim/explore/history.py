@@ -33,7 +33,7 @@ class TrialWrite:
     began: int
     overwrite: bool = False
     delete: bool = False
-    saw: "Shown | None" = None
+    saw: Shown | None = None
     ttl_ns: int = 0
     touch: bool = False
     update: bool = False
@@ -45,7 +45,7 @@ class TrialWrite:
     value: bytes | None = None
     lag_ns: int = 0
     has_wrong_time: bool = False
-    follows: "tuple[TrialWrite, ...]" = ()
+    follows: tuple[TrialWrite, ...] = ()
     caller: str = ""
     given_up: int = FOREVER
 
@@ -107,6 +107,6 @@ class History:
     last_reads: list[LastRead] = field(default_factory=list)
 
 
-def names(writes: "Shown | set[TrialWrite]") -> str:
+def names(writes: Shown | set[TrialWrite]) -> str:
     """Return the names of some writes, for a message."""
     return "{" + " ".join(sorted(write.name for write in writes)) + "}"

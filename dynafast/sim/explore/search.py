@@ -47,7 +47,7 @@ class Tally:
     outcomes: Counter[tuple[str, bool, str]] = field(default_factory=Counter)
     reached: Counter[str] = field(default_factory=Counter)
 
-    def add(self, other: "Tally") -> None:
+    def add(self, other: Tally) -> None:
         """Add the tally of further schedules."""
         self.schedules += other.schedules
         self.failed += other.failed

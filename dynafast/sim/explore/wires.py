@@ -15,7 +15,7 @@ class Wire:
 
     __slots__ = ("_busy", "name", "queue", "receiver")
 
-    def __init__(self, busy: dict[str, "Wire"], name: str, receiver: Receiver) -> None:
+    def __init__(self, busy: dict[str, Wire], name: str, receiver: Receiver) -> None:
         self._busy = busy
         self.name = name
         self.receiver = receiver

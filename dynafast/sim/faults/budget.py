@@ -108,7 +108,7 @@ class Budget:
             if other.up
         )
 
-    def allows_loss(self, host: Host, keys: "list[KeyHistory] | None" = None) -> bool:
+    def allows_loss(self, host: Host, keys: list[KeyHistory] | None = None) -> bool:
         """Whether a machine may lose its records of *keys* (None: of all)."""
         if keys is None and self._sim.options.has_crowds and not self._spares_crowds(host):
             return False
@@ -139,7 +139,7 @@ class Budget:
         """Return the other machines whose data counts."""
         return [other for other in self._sim.hosts if other not in (host, *self._together) and other.counts]
 
-    def strike(self, host: Host, keys: "list[KeyHistory] | None" = None) -> None:
+    def strike(self, host: Host, keys: list[KeyHistory] | None = None) -> None:
         """Note that a machine loses its records of *keys* (None: of all), which `allows_loss` has permitted.
 
         If the other seats lack an acknowledged version, it comes back from a hint. Until then even a strict read may
@@ -220,5 +220,5 @@ def covered(host: Host, key: bytes, *, durable: bool) -> dict[int, int]:
         if durable:
             data = host.disk.durable(stored_as(key))
         return {} if data is None else {actor: counter for actor, counter, _ in record_of(data).context}
-    except (CorruptRecordError, ValueError):
+    except CorruptRecordError, ValueError:
         return {}

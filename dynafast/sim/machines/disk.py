@@ -233,7 +233,7 @@ class Disk(MemoryStore):
         try:
             data = self.present(key)
             return {} if data is None else {actor: counter for actor, counter, _ in record_of(data).context}
-        except (CorruptRecordError, ValueError):
+        except CorruptRecordError, ValueError:
             return None
 
     def object_keys(self, start: bytes = b"", end: bytes | None = None) -> list[bytes]:
@@ -308,7 +308,7 @@ class Disk(MemoryStore):
         for key in list(self._keys[Family.MERKLE]):
             self._set(Family.MERKLE, key, None)
 
-    def copy(self) -> "Disk":
+    def copy(self) -> Disk:
         """Return a copy of the disk with its present content, writes that are not synced included."""
         twin = copy.copy(self)
         twin.full = twin.unreadable = twin.tampered = twin.is_slow = False

@@ -6,7 +6,7 @@ Reads and writes go into the same histories as in a run drawn from a seed, and a
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import count, product
-from typing import Any, ClassVar, Self, TypeVar
+from typing import Any, ClassVar, Self
 
 from dynafast.core.background.agenda import NEVER_NS
 from dynafast.protocol import Op
@@ -20,7 +20,6 @@ from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.recorder import Recorder
 from dynafast.sim.run import SETUP_NS, Simulation, seldom_collected
 
-_Function = TypeVar("_Function", bound=Callable[..., None])
 USUAL: dict[str, Any] = {"partitions": 8, "replicas": 3, "r": 2, "w": 2, "group": True, "keys": 0, "pieces": 0.0}
 USUAL |= {"latency_us": 200, "jitter_us": 100, "sync_us": 500}
 KEY = b"key"
@@ -29,10 +28,10 @@ COLLECTED_S = 60  # by then, a tombstone is collected on every disk
 SLOW = 100_000  # a sync takes so many times longer: it does not end within a step
 
 
-def shaped(**options: int | str | None) -> Callable[[_Function], _Function]:
+def shaped[Function: Callable[..., None]](**options: int | str | None) -> Callable[[Function], Function]:
     """Give a scenario's cluster other `Options` than the usual ones. With no nodes, the scenario creates it."""
 
-    def decorate(function: _Function) -> _Function:
+    def decorate(function: Function) -> Function:
         vars(function)["options"] = options
         return function
 

@@ -1,7 +1,5 @@
 """Scenarios for the client library, and for what a write tells its client."""
 
-from typing import TypeVar
-
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.data.record import REPLACED_MAX_COUNT
 from dynafast._ext.sim.wires import End
@@ -14,7 +12,6 @@ from dynafast.sim.scenarios.cluster import KEY, SLOW, ScenarioCluster
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.programs import Script, Task, waits
 
-_T = TypeVar("_T")
 _PLAIN = Habits(think_ms=0, timeout_ms=10_000, stale=0, chained=0, updating=0, odd_quorum=0, particular=0)
 
 
@@ -25,7 +22,7 @@ class _ScriptedClient(Client):
         super().__init__(cluster.sim, "scripted", [cluster.history(key) for key in keys], _PLAIN)
         self._stage = cluster
 
-    def _try(self, verb: str, steps: CallSteps[_T]) -> Script[_T | None]:
+    def _try[T](self, verb: str, steps: CallSteps[T]) -> Script[T | None]:
         try:
             return (yield from waits(steps))
         except WriteUncertainError:  # the history has noted it

@@ -46,7 +46,7 @@ class Pair(FeedCluster):
     def finish(self) -> None:
         """Check nothing more: the scenarios compare the clusters themselves."""
 
-    def at(self, site: Simulation) -> "Pair":
+    def at(self, site: Simulation) -> Pair:
         """Choose a cluster."""
         self.sim = site
         return self
@@ -100,7 +100,7 @@ class Pair(FeedCluster):
         """Give one replica a write that no other has."""
         host.node.cluster.replica.merge(self.stored(key), Record([(7, 2, time)], [(7, 2, time, bytes(16), b"stray")]))
 
-    def without_pages(self) -> "Pair":
+    def without_pages(self) -> Pair:
         """Let the nodes of the target leave the states of each page to APPLY."""
         for host in self.target.hosts:
             host.leave_pages()

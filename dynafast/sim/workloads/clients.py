@@ -6,7 +6,7 @@ Nothing here retries a request or chooses a node. The shipped library does that,
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from dynafast._ext.client.messages import Request
 from dynafast._ext.keys import item_start, split_item
@@ -41,25 +41,22 @@ LONG_S = 30 * 24 * 3600  # which only a leap of the time ends, so that the ends 
 SESSION_S = (1, 3, 8, LONG_S, LONG_S, LONG_S)
 LARGE_SIZES = (20_000, 20_000, 70_000)  # all count against the limits on memory, and the last travels in parts
 
-_T = TypeVar("_T")
-_Page = TypeVar("_Page", bound=tuple[Any, ...])
-
 
 class _ToldCall(Call):
     """A call that reports its reads and writes to the history of the key, those inside an update too."""
 
-    def __init__(self, client: "Client", history: KeyHistory, shown: Shown = NOTHING) -> None:
+    def __init__(self, client: Client, history: KeyHistory, shown: Shown = NOTHING) -> None:
         super().__init__(client.core, client, _union)
         self.client, self.history, self.shown = client, history, shown
         self._has_written = self._is_touch = False
 
-    def delete_checked(self, **options: Any) -> Generator[Step, Any, None]:
+    def delete_checked(self, **options: Any) -> Generator[Step, Any]:
         """Delete the key without a context, and check that this is written, whatever its read has found."""
         yield from self.delete(self.history.key, **options)
         if not self._has_written:
             raise ViolationError("delete-holds", "a delete has written nothing", self.history)
 
-    def touch_checked(self, ttl: float, **options: Any) -> Generator[Step, Any, None]:
+    def touch_checked(self, ttl: float, **options: Any) -> Generator[Step, Any]:
         """Touch the key, and check that this writes no version, which could undo a delete."""
         self._is_touch = True
         yield from self.touch(self.history.key, ttl, **options)
@@ -124,7 +121,7 @@ class _RangeCall(Call):
     has been *shown* the same context, and it writes them one after the other.
     """
 
-    def __init__(self, client: "Client", shown: dict[bytes, tuple[KeyHistory, Shown]]) -> None:
+    def __init__(self, client: Client, shown: dict[bytes, tuple[KeyHistory, Shown]]) -> None:
         super().__init__(client.core, client, _union)
         self._client = client
         self._shown = shown
@@ -290,7 +287,7 @@ class Client(Program):
 
     # ---- verbs
 
-    def _try(self, verb: str, steps: CallSteps[_T]) -> Script[_T | None]:
+    def _try[T](self, verb: str, steps: CallSteps[T]) -> Script[T | None]:
         """Run a verb, count how it ended, and return its result, or None if it failed."""
         try:
             result = yield from waits(steps)
@@ -434,12 +431,14 @@ class Client(Program):
         if pages is not None:
             self._export = [(key, one.versions) for page, _ in pages for key, one in page]
 
-    def _scan(self, method: Callable[..., Generator[Step, Any, _Page]], start: object) -> Script[list[_Page] | None]:
+    def _scan[PageT: tuple[Any, ...]](
+        self, method: Callable[..., Generator[Step, Any, PageT]], start: object
+    ) -> Script[list[PageT] | None]:
         """Return all pages of a *method* such as `Call.keys`, from the cursor *start* on, or None if too many failed.
 
         A page that fails is asked for again, as the users of the library do.
         """
-        pages: list[_Page] = []
+        pages: list[PageT] = []
         cursor, failures = start, 0
         while failures < SCAN_TRIES:
             call = Call(self.core, self, _union)

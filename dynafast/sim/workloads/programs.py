@@ -5,7 +5,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from random import Random
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from dynafast._ext.client.core import Close, Core, Open, Send, Wake
 from dynafast._ext.client.exchange import Wait, advance
@@ -26,9 +26,8 @@ from dynafast.sim.machines.world import MS, SECOND
 
 PATIENCE_MS = 400  # a request without an answer is overdue so long after its deadline
 
-_T = TypeVar("_T")
 Begin = Callable[[Call], CallSteps[Any]]
-Script = Generator["Wait | Sleep | list[Task]", None, _T]  # it yields what it waits for
+type Script[T] = Generator["Wait | Sleep | list[Task]", None, T]  # it yields what it waits for
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +49,7 @@ class Task:
     turn: int = 0
 
 
-def waits(steps: CallSteps[_T]) -> Script[_T]:
+def waits[T](steps: CallSteps[T]) -> Script[T]:
     """Run a call of the library as a part of a script."""
     with closing(steps):
         while isinstance(step := advance(steps), (Wait, Run)):
@@ -64,7 +63,7 @@ def waits(steps: CallSteps[_T]) -> Script[_T]:
 class _Luck(Random):
     """The random source of one library, which draws write ids in bytes, and nothing else."""
 
-    program: "Program"
+    program: Program
 
     def randbytes(self, n: int) -> bytes:
         """See `Random`."""
@@ -75,7 +74,7 @@ class _Luck(Random):
 class _WatchedCore(Core):
     """The core of the client library. It reports each request, so that the simulator sees whether it is answered."""
 
-    program: "Program"
+    program: Program
 
     def hear(self, time: int, address: str) -> int:
         """See `Core`."""
@@ -165,7 +164,7 @@ class Program(Owner):
             awaited = next(task.script)
         except StopIteration as stop:
             task.done, task.result = True, stop.value
-        except (PeerProtocolError, BadCursorError):  # no fault explains these
+        except PeerProtocolError, BadCursorError:  # no fault explains these
             raise
         except self.ERRORS as error:
             task.done, task.error = True, error

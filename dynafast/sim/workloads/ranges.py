@@ -43,7 +43,7 @@ class RangeRead:
     limit: int | None = None
 
     @classmethod
-    def draw(cls, key: bytes, rng: Random) -> "RangeRead":
+    def draw(cls, key: bytes, rng: Random) -> RangeRead:
         """Return a random range of the items of *key*."""
         low, high = sorted(rng.sample(NAMES, 2))
         return cls(

@@ -81,7 +81,7 @@ def _declared(arguments: ast.arguments) -> list[Parameter]:
 def _inspected(function: Any) -> list[Parameter]:
     try:
         signature = inspect.signature(function)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return [Parameter("argument", None, by_keyword=False, is_optional=True)]
     return [
         Parameter(name, None, by_keyword=each.kind is each.KEYWORD_ONLY, is_optional=False)
