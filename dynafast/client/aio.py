@@ -538,7 +538,7 @@ class AsyncClient(AsyncLifecycle):
         """
         return AsyncSortedMap(key, self._run, ttl, overwrite=overwrite)
 
-    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> AsyncCounter:
+    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> "AsyncCounter":
         """Return the counter of *key*, which takes increments wherever a put is possible. This sends no request.
 
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of

@@ -534,7 +534,7 @@ class Client(Lifecycle):
         """
         return SortedMap(key, self._run, ttl, overwrite=overwrite)
 
-    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> Counter:
+    def counter(self, key: bytes | str, *, window: float | timedelta | None = None) -> "Counter":
         """Return the counter of *key*, which takes increments wherever a put is possible. This sends no request.
 
         It is stored in the key's ordinary items. With a *window* in seconds, the count starts again at each multiple of

@@ -184,7 +184,7 @@ class AsyncAtomic:
         *,
         timeout: float | timedelta | None = None,
         renew: bool = False,
-    ) -> AsyncLock:
+    ) -> "AsyncLock":
         """Return a `Lock`, to hold in a ``with`` block. This sends no request.
 
         Args:

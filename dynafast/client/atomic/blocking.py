@@ -181,7 +181,7 @@ class Atomic:
         *,
         timeout: float | timedelta | None = None,
         renew: bool = False,
-    ) -> Lock:
+    ) -> "Lock":
         """Return a `Lock`, to hold in a ``with`` block. This sends no request.
 
         Args:

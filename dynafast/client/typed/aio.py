@@ -371,7 +371,7 @@ class AsyncTypedAtomic[T](_Atomic[T], _Keys[T]):
 
     def lock(
         self, name: str, ttl: float | timedelta, *, timeout: float | timedelta | None = None, renew: bool = False
-    ) -> AsyncLock:
+    ) -> "AsyncLock":
         """Return a `Lock`, as `Atomic.lock` does. The lock is a key of the view, so give it a name of its own."""
         lock: AsyncLock = self._raw.lock(self._coder.stored(name), ttl, timeout=timeout, renew=renew)
         return lock
@@ -437,7 +437,7 @@ class AsyncTypedView[T](_Ordinary[T], _Keys[T]):
         """
         return AsyncTypedMap(*self._items_of(key, ttl=ttl, overwrite=overwrite))
 
-    def counter(self, key: str, *, window: float | timedelta | None = None) -> AsyncCounter:
+    def counter(self, key: str, *, window: float | timedelta | None = None) -> "AsyncCounter":
         """Return the counter of *key*, as `Client.counter` does. It has the view's quorums, but not its *ttl*."""
         counter: AsyncCounter = self._raw.counter(self._coder.stored(key), window=window)
         return counter

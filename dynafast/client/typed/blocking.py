@@ -362,7 +362,7 @@ class TypedAtomic[T](_Atomic[T], _Keys[T]):
 
     def lock(
         self, name: str, ttl: float | timedelta, *, timeout: float | timedelta | None = None, renew: bool = False
-    ) -> Lock:
+    ) -> "Lock":
         """Return a `Lock`, as `Atomic.lock` does. The lock is a key of the view, so give it a name of its own."""
         lock: Lock = self._raw.lock(self._coder.stored(name), ttl, timeout=timeout, renew=renew)
         return lock
@@ -424,7 +424,7 @@ class TypedView[T](_Ordinary[T], _Keys[T]):
         """
         return TypedMap(*self._items_of(key, ttl=ttl, overwrite=overwrite))
 
-    def counter(self, key: str, *, window: float | timedelta | None = None) -> Counter:
+    def counter(self, key: str, *, window: float | timedelta | None = None) -> "Counter":
         """Return the counter of *key*, as `Client.counter` does. It has the view's quorums, but not its *ttl*."""
         counter: Counter = self._raw.counter(self._coder.stored(key), window=window)
         return counter
