@@ -4,9 +4,10 @@ import inspect
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, reduce
+from operator import or_
 from pathlib import Path
-from typing import Unpack, get_args, get_origin, get_type_hints
+from typing import Any, TypeAliasType, Union, Unpack, get_args, get_origin, get_type_hints
 
 import click
 
@@ -209,10 +210,18 @@ def _prose(item: object) -> str:
     return "\n".join(lines) + "\n\n"
 
 
+def _expanded(annotation: Any) -> Any:
+    """Return an annotation with its aliases written out, since the reference does not define them."""
+    origin, arguments = get_origin(annotation), get_args(annotation)
+    if isinstance(origin, TypeAliasType):
+        return origin.__value__[arguments]
+    return reduce(or_, map(_expanded, arguments)) if origin is Union else annotation
+
+
 def _unpacked(parameter: inspect.Parameter) -> list[inspect.Parameter]:
     """Return the keywords that ``**options: Unpack[...]`` stands for; of any other parameter, itself."""
     if get_origin(parameter.annotation) is not Unpack:
-        return [parameter]
+        return [parameter.replace(annotation=_expanded(parameter.annotation))]
     hints = get_type_hints(get_args(parameter.annotation)[0])
     return [
         inspect.Parameter(name, parameter.KEYWORD_ONLY, default=..., annotation=hints[name])
@@ -239,6 +248,7 @@ def _signature(name: str, function: object) -> str:
     signature = inspect.signature(function)
     shown = [each for item in signature.parameters.values() if item.name != "self" for each in _unpacked(item)]
     text = _MODULE.sub("", f"{name}{signature.replace(parameters=shown)}").replace("~_", "").replace("Ellipsis", "...")
+    text = text.replace("<class 'Union'>", "UnionType")
     text = re.sub(r"-> '(\w+)'$", r"-> \1", text)  # a class that is imported on first use
     if inspect.isclass(function):
         text = text.removesuffix(" -> None").removesuffix(" -> Self")
@@ -295,7 +305,9 @@ def _python() -> str:
     text += "## Errors\n\n"
     for name in errors:
         text += f"### {name}\n\n{_prose(getattr(dynafast, name))}"
-    text += _class("sessions.Sessions", sessions.Sessions).replace("-> Result", "-> Session")
+    text += (
+        _class("sessions.Sessions", sessions.Sessions).replace("-> Result", "-> Session").replace("ClientT", "Client")
+    )
     for name in ("AsyncSessions", "Session", "State", "SessionEndedError"):
         text += _class(f"sessions.{name}", getattr(sessions, name), methods=name == "Session", signature=False)
     text += _class("testing.Cluster", Cluster) + _class("testing.Node", Node)
