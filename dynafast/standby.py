@@ -37,6 +37,7 @@ class ClusterRole(NamedTuple):
         synced: a timestamp of this cluster. It has every write that the source had acknowledged by then.
         horizon: a timestamp of the source, not below any that has been copied.
         losses: how often the source had accepted a loss of data when the first mirror of this term started.
+        own_losses: how often this cluster had accepted one when the last full copy began.
     """
 
     term: int = 0
@@ -51,6 +52,7 @@ class ClusterRole(NamedTuple):
     synced: int = 0
     horizon: int = 0
     losses: int = 0
+    own_losses: int = 0
 
     @property
     def rank(self) -> tuple[int, int, int]:
@@ -69,11 +71,21 @@ class ClusterRole(NamedTuple):
             return winner
         return winner._replace(horizon=max(self.horizon, other.horizon), losses=max(self.losses, other.losses))
 
+    def for_full_copy(self) -> ClusterRole:
+        """Return the role with a checkpoint that vouches for no key."""
+        return self._replace(cursor=b"", complete=False, swept=False)
+
+    def after_losses(self, own_losses: int) -> ClusterRole:
+        """Return what holds once this cluster has accepted so many losses: a checkpoint from before one is void."""
+        if own_losses <= self.own_losses:
+            return self
+        return (self.for_full_copy() if self.source else self)._replace(own_losses=own_losses)
+
     @classmethod
     def from_wire(cls, fields: object) -> Self:
         """Return the role in a map of ``_asdict``. Unknown fields are ignored. Raises PeerProtocolError."""
         # A role that release 0.5.0 has stored or passed on has no losses.
-        given: dict[str, Any] = {"losses": 0} | fields if isinstance(fields, dict) else {}
+        given: dict[str, Any] = {"losses": 0, "own_losses": 0} | fields if isinstance(fields, dict) else {}
         if all(_is_like(given.get(name), one) for name, one in cls()._asdict().items()):
             role = cls(*(given[name] for name in cls._fields))
             if role.phase <= Phase.PRIMARY:

@@ -56,6 +56,10 @@ RESTARTS_MAX_COUNT = 3  # of the full copy after a gap, with `once`
 RETRY = Backoff(0.1, 2.0)
 
 
+class _StandbyHasLostDataError(Exception):
+    """The standby has made the mirror's checkpoint void, so the mirror must attach again."""
+
+
 @dataclass(slots=True)
 class _Changes:
     """The source of a mirror's pages. It ends each time that it has caught up, and can then be read again.
@@ -209,6 +213,8 @@ class Mirror:
             except RefusedError as error:
                 if not error.details.get("tie"):  # the other mirror may be dead: take a higher generation
                     raise
+            except _StandbyHasLostDataError:
+                self._notify("a node of the standby was removed with a loss of data")
             else:
                 return self.count
 
@@ -312,7 +318,7 @@ class Mirror:
             role = role._replace(source=source, complete=False, swept=(yield from _is_empty(self._of_target, ())))
             role = role._replace(losses=losses)
         elif not role.cursor:
-            role = _for_full_copy(role)  # an earlier mirror may have copied keys that have been deleted since
+            role = role.for_full_copy()  # an earlier mirror may have copied keys that have been deleted since
         self._role = role
         self._check_losses(losses)
 
@@ -355,7 +361,7 @@ class Mirror:
         if self._gaps > 1:
             self._notify(_LOG_TOO_SHORT)
         self._notify(f"{cause}: copying all keys again, then deleting those that the source lacks")
-        self._role = _for_full_copy(self._role)
+        self._role = self._role.for_full_copy()
         yield from self._checkpoint()
 
     # ---- following
@@ -401,7 +407,9 @@ class Mirror:
 
     def _checkpoint(self) -> Job[None]:
         self._role = role = self._role._replace(sequence=self._role.sequence + 1)
-        _, self._saved_time = yield from self._of_target(lambda call: call.exchange_role(role))
+        saved, self._saved_time = yield from self._of_target(lambda call: call.exchange_role(role))
+        if saved.own_losses > role.own_losses:
+            raise _StandbyHasLostDataError
         self._saved_at, self._horizon = (yield from now()), role.horizon
         self._checkpointed(role, max(0, self._saved_time - role.synced) / from_ms(1000))
 
@@ -516,10 +524,6 @@ _NO_STANDBY: dict[int, str] = {
     Phase.PROMOTING: "the target is being promoted",
     Phase.PRIMARY: f"the target has been promoted, and may have newer data than the source. {_REPLACE}",
 }
-
-
-def _for_full_copy(role: ClusterRole) -> ClusterRole:
-    return role._replace(cursor=b"", complete=False, swept=False)
 
 
 def _has_backlog(pages: list[PackedPage]) -> bool:

@@ -16,6 +16,7 @@ from dynafast.core.membership import member_changes
 from dynafast.errors import RefusedError
 from dynafast.sim.bugs.feed import REPORT_W, page_from
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
+from dynafast.standby import ClusterRole
 
 
 def _end_with_changes(read: Function, source: StateSource) -> Generator[Any, Any, Any]:
@@ -105,6 +106,10 @@ BUGS = {
     "loss-unrecorded": last_copy("source-loses-data", instead(member_changes, "LOSS_GENERATION", 2**61)),
     "every-removal-is-a-loss": showing("standby-catches-up")(
         "source-removes-a-node-without-loss", around(member_changes.MemberChanges, "_grant", _always_a_loss)
+    ),
+    # This one lets a standby claim the keys that it has lost.
+    "checkpoint-outlasts-loss": showing("failover-loses-nothing")(
+        "standby-has-lost-data", instead(ClusterRole, "after_losses", lambda role, _losses: role)
     ),
     # This one raises the error counts of a healthy cluster.
     "backup-assumes-feed": showing("healthy-serves")("backups-without-a-feed", around(saving, "_begin", _assume_feed)),

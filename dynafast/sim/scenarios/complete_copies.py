@@ -23,7 +23,13 @@ from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, shaped
 from dynafast.sim.scenarios.standby import Pair, stalled
-from dynafast.sim.workloads.standby import MirrorProcess, mirror_once, outlive_harmless_gap, outlive_loss
+from dynafast.sim.workloads.standby import (
+    MirrorProcess,
+    mirror_once,
+    outlive_harmless_gap,
+    outlive_loss,
+    outlive_standbys_loss,
+)
 
 
 def _recopy(pair: Pair, write: Callable[[], Job[object]]) -> None:
@@ -216,6 +222,16 @@ def source_loses_data(pair: Pair) -> None:
 def source_has_lost_data(pair: Pair) -> None:
     """The source accepts the loss of two nodes while no mirror runs. The next one does not start."""
     outlive_loss(pair.source, pair.target, pair.world.random("loss"), keeps_running=False)
+
+
+def standby_loses_data(pair: Pair) -> None:
+    """The standby accepts the loss of two nodes while the mirror runs. That copies all keys again."""
+    outlive_standbys_loss(pair.source, pair.target, pair.world.random("loss"), keeps_running=True)
+
+
+def standby_has_lost_data(pair: Pair) -> None:
+    """The standby accepts the loss of two nodes while no mirror runs. It is incomplete until the next one has run."""
+    outlive_standbys_loss(pair.source, pair.target, pair.world.random("loss"), keeps_running=False)
 
 
 def source_removes_a_node_without_loss(pair: Pair) -> None:

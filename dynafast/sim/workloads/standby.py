@@ -4,6 +4,7 @@ from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 from dynafast.client.calls import Call
 from dynafast.copies import promotion
@@ -11,13 +12,16 @@ from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import Meter
 from dynafast.copies.states import ATOMIC_ITEMS
 from dynafast.core.copies.standby import Standby
+from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.errors import RefusedError
 from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import Period, state_of
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import AMPLE, draw_quorums
+from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
 from dynafast.sim.workloads import outages
@@ -266,6 +270,38 @@ def outlive_loss(source: Simulation, target: Simulation, rng: Random, *, keeps_r
     check_equal(source, target, source.time)
 
 
+def outlive_standbys_loss(source: Simulation, target: Simulation, rng: Random, *, keeps_running: bool) -> None:
+    """The standby loses all nodes but one that has missed the last writes. It gets those again, without an operator."""
+    _catch_up(source, target)
+    (survivor := rng.choice(target.hosts)).kill()
+    source.world.run(source.world.now + outages.NOTICED_NS)
+    keys = outages.write_keys(source, b"copied once")
+    process = MirrorProcess(source, target)
+    source.world.run(source.world.now + 5 * SECOND)
+    if not keeps_running:
+        process.kill()
+    with patch.object(AntiEntropy, "_compare", nothing):  # it hears of the checkpoint, but has no time to get the keys
+        target.restart(survivor)
+        lost = [host for host in target.hosts if host is not survivor]
+        target.wait(lambda: None if _has_checkpoint(survivor, lost[0]) else "the survivor lacks the checkpoint")
+        for host in lost:
+            host.kill()
+    source.world.run(source.world.now + outages.NOTICED_NS)
+    outages.remove(target, lost)
+    target.converge()
+    if keeps_running:
+        source.world.run(source.world.now + 15 * SECOND)
+        process.kill()
+    elif not _call(target, Call.exchange_role)[0].complete:
+        _catch_up(source, target)
+    _check_values(target, keys, b"copied once", "failover-loses-nothing")
+
+
+def _has_checkpoint(host: Host, other: Host) -> bool:
+    ours, theirs = (one.node.runner.component(Standby).role for one in (host, other))
+    return ours.cursor == theirs.cursor
+
+
 def _outlive_disasters(first: Simulation, rng: Random) -> None:
     """Let a second source suffer what the checks of the first one's clients would not allow."""
     shape = {"partitions": rng.choice([4, 8]), "replicas": 3, "r": 2, "w": 2, "weights": {}, **WITHOUT_REGIONS}
@@ -275,6 +311,9 @@ def _outlive_disasters(first: Simulation, rng: Random) -> None:
     _copy_beside_stranded_hints(source, target, rng)
     outlive_harmless_gap(source, target, rng)
     outlive_loss(source, target, rng, keeps_running=rng.random() < 0.5)
+    if rng.random() < 0.5:
+        frail = second_cluster(first, "frail", nodes=3, **shape)
+        outlive_standbys_loss(source, frail, rng, keeps_running=rng.random() < 0.5)
 
 
 def run(source: Simulation) -> Phases:
