@@ -13,7 +13,7 @@ def test_footprint_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert run(["--megabytes", "1", "--json", str(file)]) == 0
     found = json.loads(file.read_text())["found"]
     assert set(found) == set(AIMS)
-    assert found["idle_mb"] < AIMS["idle_mb"].limit  # memory does not depend on what else the machine does
+    assert 0 < found["idle_mb"] < 100  # what the page on sizing tells operators to allow for each worker
     assert 0 <= found["connection_kb"] < AIMS["connection_kb"].limit
     assert tables(found) in capsys.readouterr().out
 

@@ -49,4 +49,4 @@ def test_gate_names_what_is_slower_than_its_floor_and_nothing_else() -> None:
         "node get": {"ours": [1e-3, 1e-3, 1e-3], "baseline": [2e-3, 9e-3, 3e-3]},
         "store put, 200 bytes": {"ours": [9e-3], "baseline": [1e-3]},
     }
-    assert regressions(times) == ["node get: 3.0x the baseline, must be at least 4x"]
+    assert regressions(times) == ["node get: 3.0x the baseline, must be at least 3.4x"]
