@@ -67,7 +67,7 @@ def some_of(numbers: Sequence[int]) -> str:
 
 def screen_width() -> int:
     """Return the width of the terminal in characters; 80 if there is none."""
-    import shutil  # here: it loads three libraries for compression
+    import shutil  # here: it loads four libraries for compression
 
     return shutil.get_terminal_size((80, 24)).columns
 

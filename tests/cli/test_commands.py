@@ -522,7 +522,7 @@ def test_a_short_command_loads_few_modules(node: Node, words: str) -> None:
     loaded = done.stdout.splitlines()[-1].split()
     assert "dynafast.cli.options" in loaded
     assert "dynafast.config" not in loaded
-    assert len(loaded) <= 44, sorted(loaded)
+    assert len(loaded) <= 45, sorted(loaded)
 
 
 def test_closed_pipe_is_no_traceback(node: Node, run: Command) -> None:
