@@ -114,7 +114,7 @@ BUGS = {
     "cursor-before-states": bug("mirror-dies-before-applying", around(Mirror, "write", _early_cursor)),
     "skip-sweep": bug("gap", instead(Mirror, "_sweep", skipped())),
     "restart-without-sweep": bug(
-        "mirror-dies-before-its-first-cursor", instead(mirror, "_for_full_copy", lambda role: role)
+        "mirror-dies-before-its-first-cursor", instead(ClusterRole, "for_full_copy", lambda role: role)
     ),
     "complete-at-the-sweep": bug("key-returns-during-the-sweep", instead(Mirror, "_catch_up_with_sweep", skipped())),
     "sweep-trusts-a-quorum": bug("key-returns-at-one-replica", around(Mirror, "_catch_up_with_sweep", _by_quorum)),
