@@ -26,6 +26,7 @@ from dynafast.storage.throttle import Throttle
 ACCEPT_PAUSE_S = 0.05
 READ_SIZE = 256 * 1024
 STALLED_S = STALLED_NS / 1e9
+TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)  # a Python built with old Linux headers lacks it
 
 
 class StreamSockets:
@@ -247,8 +248,8 @@ class Transport:
         data, tls = self._connection.take(), self._connection.filter
         if self._connection.unsent and not self._is_paced:  # small messages can pass only what the socket has not taken
             self._is_paced = True
-            with suppress(OSError, AttributeError):
-                self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, NOT_SENT_MAX)
+            with suppress(OSError):
+                self._sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, NOT_SENT_MAX)
         try:
             return memoryview(data if tls is None else tls.seal(data))
         except OSError:
