@@ -23,7 +23,7 @@ def resident_bytes() -> int:
 
 def _collect() -> None:
     gc.collect()
-    sys._clear_type_cache()  # it keeps up to 4,096 names alive
+    sys._clear_internal_caches()  # that of types keeps up to 4,096 names alive
 
 
 def assert_no_leak(turn: Callable[[int], object], *, per_turn: int, settle: Callable[[], object] = bool) -> None:
