@@ -93,6 +93,7 @@ cdef class Quorum(NodeOperation):
     cdef int seats(self, bint primaries, bint pending, bint synced) noexcept
     cdef bint has(self, int least, int wanted, bint pending, bint primaries, bint synced) noexcept
     cdef bint enough(self, bint primaries, bint pending) noexcept
+    cdef object lacking(self, bint pending)
     cdef object short_of(self, str what, int least, int wanted, bint pending, bint primaries, bint synced)
     cdef bint counted(self, int place) noexcept
     cdef bint waits(self) noexcept

@@ -331,7 +331,7 @@ cdef class Quorum(NodeOperation):
     cdef bint hopeless(self) noexcept:
         return not (self.enough(primaries=False, pending=True) and self.enough(primaries=True, pending=True))
 
-    def lacking(self, bint pending):
+    cdef object lacking(self, bint pending):
         """Return ``(Lack, number needed, number there)`` for the part of the quorum that is not met.
 
         *pending*: include the answers that may still come.
