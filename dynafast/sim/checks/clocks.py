@@ -7,12 +7,13 @@ several hosts, and one of its nodes starts.
 """
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Iterable
 from dataclasses import dataclass
 from statistics import median_low
 from typing import Protocol
 
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
 
@@ -109,26 +110,32 @@ class ClockWatch:
         """Allow the nodes of a promoted standby what the clocks of its *source* allowed there."""
         self.allow(source._allowed_ns)
 
-    def is_too_far_ahead(self, steady_ns: int, hosts: int, among: Collection[str] | None = None) -> bool:
+    def is_too_far_ahead(self, steady_ns: int, cluster: ClusterState) -> bool:
         """Whether a steady time is further ahead than the clocks of most hosts have ever been.
 
-        *hosts* is their number as the node knows it. With a primary, only the clocks *among* its machines count.
+        With a primary, only its machines count. Without one, so do those that are no longer members.
         """
-        fastest = sorted((ns for name, ns in self._fastest.items() if among is None or name in among), reverse=True)
-        if len(fastest) > hosts // 2:
-            self.allow(fastest[hosts // 2])
+        voters = cluster.voting_members()
+        if hosts := self._fastest_of_hosts(voters):
+            self.allow(median_low(hosts))
+        if not cluster.facts.primary and len(self._fastest) > len(voters) // 2:
+            self.allow(sorted(self._fastest.values(), reverse=True)[len(voters) // 2])
         return steady_ns > self._allowed_ns + LEAD_SLACK_NS
+
+    def _fastest_of_hosts(self, members: Iterable[Entry]) -> list[int]:
+        """Return the highest offset that each host has had. Each of its workers reads its clock."""
+        hosts: Counter[str] = Counter()
+        for entry in members:
+            hosts[entry.host] = max(hosts[entry.host], self._fastest.get(entry.name, 0))
+        return list(hosts.values())
 
     def see_unverified(self, cluster: ClusterState) -> None:
         """Record what most clocks of its region may tell a node that has not been verified since its start.
 
         A single host is not most of anything, even if it is all of its region.
         """
-        hosts: Counter[str] = Counter()
-        for entry in cluster.local_members():
-            hosts[entry.host] = max(hosts[entry.host], self._fastest.get(entry.name, 0))
-        if len(hosts) > 1:
-            self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts.values()))
+        if len(hosts := self._fastest_of_hosts(cluster.local_members())) > 1:
+            self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts))
 
     def allows_for_region(self, steady_ns: int, cluster: ClusterState) -> bool:
         """Whether a node may have a steady time because most clocks of a region have shown it to a starting node.
