@@ -71,6 +71,8 @@ class RegionWatch:
         for one in due:
             if one.expiry is None:
                 one.expiry = self._record_expiry(one)
+                if one.expiry is None and self._has_reached_a_member(one):
+                    one.expiry = 0  # it is forgotten. A later write with an old context may cover it again
         for host in hosts if due else ():
             rows = _rows(host)
             for one in due:
@@ -107,6 +109,9 @@ class RegionWatch:
     def _has_arrived(self, one: _Missing) -> bool:
         hosts = [host for host in self._sim.every_host if host.region == one.region]
         return any(_covers(one.history.reached.get(host.name, {}), one.write) for host in hosts)
+
+    def _has_reached_a_member(self, one: _Missing) -> bool:
+        return any(_covers(one.history.reached.get(host.name, {}), one.write) for host in self._sim.hosts)
 
     def _is_promised(self, one: _Missing) -> bool:
         """Whether a write was acknowledged with the cluster's W. With less, only a dead node may know of it."""
