@@ -5,6 +5,7 @@
 * **Repair vouches for all writes.** Each is on W hosts of the region. So while fewer than W are unreachable, a
   reachable one has it, and anti-entropy with all of those brings it. That holds only once the fallbacks have handed
   their writes to the replicas, since anti-entropy sees no hints. While hosts join or leave, fewer than W may serve it.
+  A seat that moves counts as one more unreachable host: repair may meet its taker too early, and its giver too late.
 
 Nobody vouches for a former member, or for what this node may have lost in a crash. So after either, the first proof
 counts only once repair has closed that *gap*. A former member may have taken a copy with it, so that repair needs all
@@ -59,6 +60,7 @@ class Arrivals:
         self.vouched_ns = LONG_AGO_NS
         self._started_ns: int | None = None  # of this node
         self._departed_ns = LONG_AGO_NS  # when a member has last gone
+        self._has_moved = False  # whether a seat has been in transit since the last update
         self._reachable: list[Peer] = []  # at the checkpoints
         self._checkpoints: deque[_Checkpoint] = deque()
 
@@ -77,6 +79,10 @@ class Arrivals:
         self.complete_ns = min(self.complete_ns, emptied.complete_ns)
         self.vouched_ns = min(self.vouched_ns, emptied.complete_ns)
         self._departed_ns = now_ns
+
+    def note_move(self) -> None:
+        """Note that a member has given a seat away, or that nobody has taken that seat yet."""
+        self._has_moved = True
 
     def update(self, least_copies: int, now_ns: int) -> None:
         """Advance `complete_ns` as far as the evidence goes, if at least so many hosts serve each write."""
@@ -98,7 +104,10 @@ class Arrivals:
             self._checkpoints.clear()
         unreachable = {peer.host for peer in self.members if not peer.usable}
         copies = 1 if self.vouched_ns < self._departed_ns else least_copies
-        if len(unreachable) >= copies:
+        has_moved, self._has_moved = self._has_moved, False
+        if len(unreachable) + has_moved >= copies:
+            if has_moved:
+                self._checkpoints.clear()
             return
 
         checkpoints = self._checkpoints
