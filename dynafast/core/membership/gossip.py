@@ -4,7 +4,7 @@ Source: Dynamo (SOSP 2007), section 4.8. Once a second a node compares a hash of
 the hashes differ, the two compare digests, and exchange the entries that differ. After news the next exchanges follow
 quickly and begin with the digests, so that a change reaches all nodes of a small cluster in a fraction of a second.
 
-With a primary region, these exchanges also carry the names of all regions. So a node hears of a new region no later
+With a primary region, all gossip also carries the names of all regions. So a node hears of a new region no later
 than of the entries that name its seats.
 
 An entry travels whole, so the quick exchanges slow down while they carry entries with many seats. Twice the seats take
@@ -149,8 +149,7 @@ class Gossip(BackgroundTask):
             return
         peer = self.cluster.peers.get(asker)
         if peer is not None:
-            entries = [entry.to_wire() for entry in lacking]
-            self.runner.call(peer, messages.Gossip({"entries": entries}), RESPONSE_MS)
+            self.runner.call(peer, messages.Gossip(self.cluster.news(lacking)), RESPONSE_MS)
         raise RefusedError(f"{lacking[0].name} was removed, and the caller does not know that yet", code="view-differs")
 
     def ask_everybody(self, done: Callable[[], None]) -> None:
@@ -178,7 +177,7 @@ class Gossip(BackgroundTask):
         """
         members = self.cluster.membership.entries
         peers = [peer for peer in self.cluster.linked_peers() if members[peer.id].member]
-        requests = dict.fromkeys(peers, messages.Gossip({"entries": [removed.to_wire()]}))
+        requests = dict.fromkeys(peers, messages.Gossip(self.cluster.news([removed])))
 
         def told(responses: Responses[GossipResponse]) -> None:
             done(2 * (len(responses.results) + 1) > len(peers) + 1)
@@ -221,8 +220,8 @@ class Gossip(BackgroundTask):
         self._take(result.get("entries", []))
         self._note_comparison(asked_ns)
         known = self.cluster.membership.entries
-        if wanted := [known[id].to_wire() for id in result.get("want", []) if id in known]:
-            self.runner.call(peer, messages.Gossip(self._with_regions(GossipMessage(entries=wanted))), RESPONSE_MS)
+        if wanted := [known[id] for id in result.get("want", []) if id in known]:
+            self.runner.call(peer, messages.Gossip(self.cluster.news(wanted)), RESPONSE_MS)
 
     def _note_comparison(self, asked_ns: int) -> None:
         self.compared_ns = max(self.compared_ns, asked_ns)

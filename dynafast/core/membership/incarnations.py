@@ -116,7 +116,7 @@ class Incarnations(BackgroundTask):
 
         def tell() -> None:
             for peer in peers:
-                runner.call(peer, messages.Gossip({"entries": [cluster.published.to_wire()]}), RESPONSE_MS, told)
+                runner.call(peer, messages.Gossip(cluster.news([cluster.published])), RESPONSE_MS, told)
 
         runner.after_sync(tell)
 

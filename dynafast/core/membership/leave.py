@@ -144,5 +144,5 @@ class Leave(BackgroundTask):
                 self._telling = False
 
         gone = [entry for _, entry in sorted(cluster.membership.entries.items()) if not entry.member]
-        news = [entry.to_wire() for entry in gone if entry.id != cluster.own.id] + [cluster.published.to_wire()]
-        self.runner.ask_all(dict.fromkeys(cluster.linked_peers(), messages.Gossip({"entries": news})), TELL_MS, told)
+        news = cluster.news([*(entry for entry in gone if entry.id != cluster.own.id), cluster.published])
+        self.runner.ask_all(dict.fromkeys(cluster.linked_peers(), messages.Gossip(news)), TELL_MS, told)

@@ -82,7 +82,7 @@ class Milestones(BackgroundTask):
         self._covered_write = cluster.replica.journal.last
 
         def tell() -> None:
-            request = messages.Gossip({"entries": [cluster.published.to_wire()]})
+            request = messages.Gossip(cluster.news([cluster.published]))
             runner.ask_all(dict.fromkeys(peers, request), RESPONSE_MS, done)
 
         runner.after_sync(tell)
