@@ -9,6 +9,7 @@ from dynafast import messages
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.conversation import Rest, Sleep
+from dynafast.core.cluster.identity import load_epoch
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.core.transfer.progress import TransferProgress
@@ -64,6 +65,13 @@ def test_gc_epoch_is_checked_before_each_slice_and_the_rest_is_asked_for_again()
     state.replica.raise_epoch(old + 1)
     assert next(steps).request == messages.Stream(0, KEYS[0], old + 1)
     assert [state.replica.read(key) is not None for key in KEYS] == [True, False]
+
+
+def test_receiver_adopts_the_later_gc_epoch_of_its_donor() -> None:
+    state, steps = begin()
+    later = state.replica.epoch + 1
+    steps.send(messages.Streamed(later, PAGE, KEYS[1], True, []))
+    assert load_epoch(state.store) == later
 
 
 def test_donor_that_stays_in_an_earlier_gc_epoch_is_given_up() -> None:

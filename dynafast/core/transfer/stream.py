@@ -7,6 +7,7 @@ Rules that this file owns:
 
 * A page carries the GC epoch in which the donor began to read it. The receiver checks that before every slice, since
   a later epoch may have collected the tombstones of the page's values.
+* The receiver adopts that epoch. It may have joined during a barrier, and the page may lack the tombstones of that one.
 * Neither side works on a partition that it has stopped keeping.
 * A page leaves the donor after a sync that covers it.
 * The cursor is written after the records below it.
@@ -92,6 +93,7 @@ def stream(
     while stale < TRIES_MAX:
         response = yield from Ask(peer, messages.Stream(partition, after, replica.epoch))
         epoch, page, last, over, corrupt = _page_of(task, response, partition, after)
+        cluster.follow_epoch(epoch)
         runner.streamed.add(len(page), runner.now_ns)
         link, merger = peer.link, PageMerger(replica, partition, after, page)
         while not merger.over:
