@@ -612,6 +612,8 @@ cdef class Core:
         if self.cluster is not None and link.cluster != self.cluster and (self.agreed or link.queue):
             self.agreed = False
             return self.drop(link, RefusedError(f"{link.address} belongs to another cluster", code="wrong-cluster"))
+        if self.region is None and self.cluster is not None:  # this client is older than the regions
+            self.region = link.first_region
         if self.region is None and link.address in self.seeds:
             self.region = link.region
         for ticket in link.queue.values() if link.region is not None else ():
