@@ -462,7 +462,7 @@ cdef class Exchange(Steps):
             self.choice.tried.remove(self.address)
         elif error.code == "unauthenticated" and self.core.renew(self.address):
             self.choice.tried.remove(self.address)
-        elif error.code == "conflict" and self.sequel is not None and self.unknown_count == 1:
+        elif error.code == "conflict" and _may_await_first_attempt(self):
             return self.await_first_attempt()
         elif said.then is Next.GIVE_UP:
             raise error if is_listed_refusal(self.request, error) else _outcome(self, error)
@@ -640,6 +640,13 @@ cdef bint _may_pass(Exchange exchange, error) except -1:
     if exchange.has_second_try or not is_uint(cut_off_ms):
         return False
     return cut_off_ms < 1000 * (exchange.core.now() - exchange.called_at)
+
+
+cdef bint _may_await_first_attempt(Exchange exchange) noexcept:
+    """Whether to wait for a silent node that has the only copy in doubt. A counter sends a new write instead."""
+    if exchange.has_second_try or exchange.is_second_try:
+        return False
+    return exchange.sequel is not None and exchange.unknown_count == 1
 
 
 cdef int _pass_turn(Exchange exchange) except -1:
