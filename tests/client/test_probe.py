@@ -114,3 +114,19 @@ def test_both_clients_compare() -> None:
         with pytest.raises(RefusedError, match="different clusters"):
             anyio.run(put)
         assert server.store.written == []
+
+
+def test_a_client_from_before_the_regions_stays_in_the_first():
+    world = World(2, probe=True)
+    world.put()
+    for node, region in zip(world.nodes.values(), ("us", "eu"), strict=True):
+        node.hello |= {"region": region, "first_region": "eu"}
+        node.seen.clear()
+    world.kill(0)
+    world.kill(1)
+    world.doors[world.addresses[0]] = Door.OPEN
+    with pytest.raises(NotReachedError):
+        world.put()
+    world.doors[world.addresses[1]] = Door.OPEN
+    world.put()
+    assert [len(node.requests(PUT)) for node in world.nodes.values()] == [0, 1]
