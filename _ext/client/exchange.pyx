@@ -534,7 +534,7 @@ cdef class Exchange(Steps):
             passing = passing or self.choice.rounds < UNREACHED_ROUNDS - 1
         elif is_unavailable(failure):
             # A node with an old view of the seats catches up after milliseconds. Full disks and dead nodes take longer.
-            lasting = failure.details.get("full") or _are_replicas_dead(self)
+            lasting = failure.details.get("full") or _are_replicas_dead(self) or _is_split_lasting(self)
             passing = passing or (self.choice.rounds < UNAVAILABLE_ROUNDS - 1 and not lasting)
         elif isinstance(failure, RequestError):
             passing = (
@@ -716,6 +716,12 @@ cdef int _check_stamp(Exchange exchange, Written written) except -1:
             " earlier overwrite may replace it: read the key, and write it again"
         )
     return 0
+
+
+cdef bint _is_split_lasting(Exchange exchange) except -1:
+    """Whether nodes in a split have refused for long. A distant client takes seconds for all its rounds."""
+    cdef double since = exchange.unavailable_since
+    return since != 0 and "cut_off" in exchange.failure.details and exchange.core.now() >= since + QUORUM_WAIT_S
 
 
 cdef bint _are_replicas_dead(Exchange exchange) except -1:
