@@ -64,6 +64,8 @@ class ProposalWatch:
         if request.asker is not None and self._first_leaders.get(name) is request.asker:
             return
         for host in self._sim.hosts:
+            if host is request.asker and name not in self._first_leaders:  # its own proposal is still on its way
+                continue
             for record in states(host, stored_as(ATOMIC_PREFIX + key)) or ():
                 if any(listed == name for listed, _, _ in register_of(record).changes):
                     detail = f"{request.host.name} responds {code} to a change of {key!r} that {host.name} has stored"
