@@ -23,6 +23,8 @@ RELEASES = {"0.5.0": "6ef522a0f6783a7b9517b7691a1880907b41b20f"}
 
 ROOT = Path(__file__).resolve().parents[2]
 SAVED = Path(__file__).with_name("saved")
+# A node that keeps its log for longer than --feed allows, so that the saved one is not trimmed however old it gets.
+KEEPING = "import dynafast.config as config, dynafast.cli.main as cli; config._YEAR_S *= 100; cli.main()"
 BUILD_TIMEOUT_S = 1200
 
 

@@ -14,11 +14,9 @@ from dynafast.testing import Cluster
 from tests.cluster.command import run
 from tests.dynamodb.service import item, placeholders
 from tests.dynamodb.streams import A, Streamed
-from tests.upgrade.releases import SAVED
+from tests.upgrade.releases import KEEPING, SAVED
 
 COMMIT = SAVED / "dc38913"
-# A node that keeps its log for longer than --feed allows, so that the saved one is not trimmed however old it gets.
-KEEPING = "import dynafast.config as config, dynafast.cli.main as cli; config._YEAR_S *= 100; cli.main()"
 
 
 def saved_cluster(directory):

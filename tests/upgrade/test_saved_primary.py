@@ -5,9 +5,8 @@ import pickle
 import sys
 import tarfile
 
-from tests.upgrade.releases import SAVED
+from tests.upgrade.releases import KEEPING, SAVED
 from tests.upgrade.save_primary import cluster_in
-from tests.upgrade.test_saved_feed import KEEPING
 
 PRIMARY = SAVED / "primary"
 
