@@ -51,6 +51,8 @@ _FACTS = ClusterFacts(cluster=bytes(16), partitions=1, replicas=1, read_quorum=1
 class _Speaker:
     """The parts of a node that `Gossip` uses: stands for its `ClusterState` and `BackgroundRunner`, and for a peer."""
 
+    news = ClusterState.news
+
     def __init__(self, world: World, entry: Entry, known: Iterable[Entry]) -> None:
         self.world = world
         self.own = entry
