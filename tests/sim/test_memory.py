@@ -8,14 +8,14 @@ from dynafast.sim.machines.world import World
 from dynafast.sim.run import simulate
 
 
-def count_nodes():
+def nodes():
     gc.collect()
     # `isinstance` would wake the lazy objects that other tests have left, such as Django's.
-    return sum(issubclass(type(one), Node) for one in gc.get_objects())
+    return {id(one): one for one in gc.get_objects() if issubclass(type(one), Node)}
 
 
 def test_nodes_that_have_run_redis_commands_are_freed():
     seed = next(seed for seed in range(1, 100) if draw(World(seed), nodes=5, ops=300, faults=None).redis_users)
-    before = count_nodes()
+    before = nodes()  # other tests have left these
     assert simulate(seed, ops=300).violation is None
-    assert count_nodes() == before
+    assert nodes().keys() == before.keys()
