@@ -81,7 +81,10 @@ BUGS = {
         "only-replica-is-cut-off-beside-a-leaving-host", UNDERSTATED, around(RegionLag, "_without", _by_count_of_hosts)
     ),
     "lag-counts-on-leaving-hosts": Bug(
-        "both-copies-move-to-one-host", UNDERSTATED, instead(RegionLag, "_least_copies", lambda *_: 2)
+        "both-copies-move-to-one-host",
+        UNDERSTATED,
+        instead(RegionLag, "_least_copies", lambda *_: 2),
+        instead(RegionLag, "_note_moves", lambda *_: None),
     ),
     "empty-region-has-no-lag": Bug(
         "region-opens-beside-a-stale-region",
