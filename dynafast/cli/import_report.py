@@ -12,6 +12,7 @@ from dynafast.copies.results import ImportReport, TableOutcome
 
 _REMARKS = {
     "left": "left alone: the table has them, and only --as-new overwrites",
+    "kept": "kept: the table has other values",
     "expired": "expired",
     "deleted": "not brought back: they were deleted since the export",
     "removed": "others deleted",
@@ -49,11 +50,11 @@ def raise_first(failures: Iterable[DynafastError | None]) -> None:
 
 def print_import(report: ImportReport, *, as_json: bool, only_tables: bool) -> None:
     """Print the outcome of an import. Raises its first error."""
-    counts = _counts(sum((table.counts for table in report.tables), report.counts))
+    total = sum((table.counts for table in report.tables), report.counts)
     failures = [report.failure, *(table.failure for table in report.tables)]
     skipped = report.counts["skipped"]
     if as_json:
-        fields: dict[str, object] = {**counts}
+        fields: dict[str, object] = {**_counts(total)}
         if skipped:
             fields["skipped"] = skipped
         if report.is_dry_run:
@@ -64,7 +65,7 @@ def print_import(report: ImportReport, *, as_json: bool, only_tables: bool) -> N
     else:
         verb = _verb(report)
         lines = [table_text(table, verb) for table in report.tables]
-        keys = _keys_text(counts, verb, skipped, protected=report.protected)
+        keys = _keys_text(total, verb, protected=report.protected)
         for line in lines if only_tables and lines else [keys, *lines]:
             print_text(line)
     raise_first(failures)
@@ -74,18 +75,23 @@ def _verb(report: ImportReport) -> str:
     """A dry run does not look up which keys and items the cluster would keep."""
     if not report.is_dry_run:
         return "written"
-    return "at most would be written" if report.protected or report.tables else "would be written"
+    return "at most would be written" if report.protected or report.compared or report.tables else "would be written"
 
 
 def _counts(counts: Counter[str]) -> dict[str, int]:
-    left, deleted = counts["left"] + counts["expired"], counts["deleted"] + counts["gone"]
+    left = counts["left"] + counts["expired"] + counts["kept"]
+    deleted = counts["deleted"] + counts["gone"]
     return {"written": counts["written"], "left": left, "deleted": deleted, "failed": counts["failed"]}
 
 
-def _keys_text(counts: dict[str, int], verb: str, skipped: int, *, protected: bool) -> str:
+def _keys_text(total: Counter[str], verb: str, *, protected: bool) -> str:
+    kept = total["kept"]
+    counts = _counts(total - Counter(kept=kept))
     text = f"{count_text(counts['written'], 'key')} {verb}"
-    if skipped:
-        text += f", {skipped:,} skipped: they lack the prefix"
+    if total["skipped"]:
+        text += f", {total['skipped']:,} skipped: they lack the prefix"
+    if kept:
+        text += f", {kept:,} kept: the cluster has other values"
     if counts["left"]:
         text += f", {counts['left']:,} left alone: they have expired"
         text += ", exist in the cluster, or were deleted there" if protected else ""

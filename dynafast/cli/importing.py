@@ -31,7 +31,7 @@ from dynafast.copies.results import ImportReport
 from dynafast.dynamodb import layout
 from dynafast.limits import TTL_MAX_MS
 
-REDIS_PARAMETERS = {"file", "dry_run", "rate", "as_new", "as_json", "at", "timeout"}
+REDIS_PARAMETERS = {"file", "dry_run", "rate", "as_new", "accepted", "as_json", "at", "timeout"}
 _HOST_AND_PORT = re.compile(r"([\w.-]+|\[[0-9a-fA-F:]+\]):\d+(/\d+)?")
 TABLE_PACKAGES = "botocore lark orjson"
 
@@ -93,9 +93,9 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
     metavar="DOUBT",
     type=click.Choice([doubt.value for doubt in Doubt]),
     multiple=True,
-    help=f"Import a file in spite of this doubt, which its refusal names: {', '.join(Doubt)}. May be repeated.",
+    help=f"Import in spite of this doubt, which an error has named: {', '.join(Doubt)}. May be repeated.",
 )
-@click.option("--as-new", is_flag=True, help="Restore the exported state, even of keys changed or deleted since.")
+@click.option("--as-new", is_flag=True, help="Replace the values that the cluster has, even if they are newer.")
 @click.option(
     "--table",
     "table_name",
@@ -152,25 +152,31 @@ def import_(
 ) -> None:
     """Load an export, a CSV or JSON file, or a Redis server.
 
-    An export changes nothing in the cluster that it comes from, unless you add --as-new. In another cluster, it
-    leaves alone the keys that exist or were deleted there. --table brings back one table of the DynamoDB
-    gateway, also in its own cluster.
+    An import writes the keys that are missing, and replaces a value only with --as-new. So a key that was deleted
+    comes back, at the latest once its tombstone has been collected. If the cluster has other values than your rows,
+    DynamoDB's files or Redis, the command keeps them, and fails once it has written the rest.
 
-    Your own rows replace the values of their keys. With --key, each value is the whole row, as JSON. A text file may
-    be gzipped. It is checked completely first: if a row is wrong or doubtful, nothing is written.
+    An export changes nothing in the cluster that it comes from, unless you add --as-new. --table brings back one table
+    of the DynamoDB gateway, also in its own cluster.
+
+    With --key, each value is the whole row, as JSON. A text file may be gzipped. It is checked completely first: if a
+    row is wrong or doubtful, nothing is written.
 
     With --table, FILE may also be the directory of DynamoDB's export to S3, the output of aws dynamodb scan, lines of
     DynamoDB JSON, batch-write requests, a NoSQL Workbench model, a Data Pipeline export, or the console's CSV.
 
     redis://HOST:PORT copies all databases of a running Redis, Valkey or Kvrocks, and redis://HOST:PORT/N one, with
-    their TTLs. Any node of a Redis Cluster leads to all shards. It replaces keys that exist here. Keys that cannot move
-    are listed, and make the command fail once it has copied the rest.
+    their TTLs. Any node of a Redis Cluster leads to all shards. Keys that cannot move are listed, and make the command
+    fail once it has copied the rest.
     """
+    doubts = Doubts(map(Doubt, accepted), warn)
+    if Doubt.DUPLICATES in doubts.accepted and not as_new:
+        raise click.UsageError("a later row can replace an earlier one only with --as-new: add that option")
     if (url := redis_url(file)) is not None:
         _refuse_file_options()
         with needing("'redis[hiredis]'"):
             from dynafast.cli.redis_import import import_redis
-        import_redis(url, dry_run=dry_run, as_json=as_json, rate=rate, at=at, timeout=timeout)
+        import_redis(url, doubts, as_new=as_new, dry_run=dry_run, as_json=as_json, rate=rate, at=at, timeout=timeout)
         return
     path = Path(file)
     if (advice := serving_advice(path) or restore_advice(path)) is not None:
@@ -192,7 +198,6 @@ def import_(
     if s3.is_directory(path) and table_name is None:
         raise click.UsageError(f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
     layout = _layout(kind, delimiter, dialect, columns)
-    doubts = Doubts(map(Doubt, accepted), warn)
     try:
         with ExitStack() as stack, needing(TABLE_PACKAGES), reporting() as progress:
             source = None if s3.is_directory(path) else _source(stack.enter_context(path.open("rb")), path, encoding)

@@ -11,6 +11,7 @@ from dynafast.cli.options import open_client
 from dynafast.cli.output import JSON, count_text, print_json, print_text, warn
 from dynafast.cli.progress import reporting
 from dynafast.copies.driver import run
+from dynafast.copies.formats.doubts import Doubts
 from dynafast.copies.pipeline import Meter
 from dynafast.copies.redis.importing import RedisImport
 from dynafast.copies.redis.source import RedisSource
@@ -18,11 +19,24 @@ from dynafast.copies.redis.values import Skipped
 from dynafast.copies.sink import FAILURES_MAX
 
 SHOWN_SIZE = 200  # bytes of a key that a line of text shows
-_REMARKS = {"expired": "expired meanwhile", "skipped": "cannot move", "failed": "failed"}
+_REMARKS = {
+    "expired": "expired meanwhile",
+    "kept": "kept: the cluster has other values",
+    "skipped": "cannot move",
+    "failed": "failed",
+}
 
 
 def import_redis(
-    url: str, *, dry_run: bool, as_json: bool, rate: float | None, at: tuple[str, ...], timeout: float
+    url: str,
+    doubts: Doubts,
+    *,
+    as_new: bool,
+    dry_run: bool,
+    as_json: bool,
+    rate: float | None,
+    at: tuple[str, ...],
+    timeout: float,
 ) -> None:
     """Copy the server at *url* into the cluster, or with *dry_run* only read it. Print what cannot move.
 
@@ -38,7 +52,7 @@ def import_redis(
         if dry_run:
             run(task.check())
         else:
-            run(task.run(timeout), target=stack.enter_context(open_client(at, timeout)))
+            run(task.run(timeout, doubts, as_new=as_new), target=stack.enter_context(open_client(at, timeout)))
     counts, failure = task.counts, task.failure
     if counts["failed"] >= FAILURES_MAX:
         warn(f"giving up after {FAILURES_MAX} failed writes: fix their cause, and run the import again")

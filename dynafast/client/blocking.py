@@ -363,7 +363,7 @@ class Client(Lifecycle):
 
         The versions become new writes. Their values expire when they would have expired there. Yield each key with what
         became of it: ``"written"``, ``"left"`` or ``"deleted"``. A key is left alone if its versions have expired, or
-        if the cluster has it or has deleted it.
+        if the cluster has it or still has its tombstone. A deleted key comes back once that has been collected.
 
         Args:
             items: keys with their versions, the oldest first.

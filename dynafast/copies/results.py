@@ -13,7 +13,7 @@ class TableOutcome(NamedTuple):
     Attributes:
         name: its name in the cluster.
         counts: items by outcome: "written", "expired", "failed", "left" (the table had them), "deleted" (it has deleted
-            them since its own export), and "removed" (the backup lacks them).
+            them since its own export), "kept" (it has other values), and "removed" (the backup lacks them).
         change: "created" or "deleted", if that was done to the table itself.
         failure: why it is incomplete.
     """
@@ -52,13 +52,15 @@ class ImportReport:
         counts: keys by outcome, as `ClusterSink.counts` has them, and "skipped" for those without the prefix. The
             items of tables are not among them.
         failure: the first error that is not a table's.
-        protected: whether keys of the cluster took precedence over the file.
+        protected: whether keys of the cluster took precedence over an export.
+        compared: whether they took precedence over the user's own rows.
         is_dry_run: whether nothing was written, so that the counts say what would be.
     """
 
     counts: Counter[str] = field(default_factory=Counter)
     failure: DynafastError | None = None
     protected: bool = False
+    compared: bool = False
     tables: list[TableOutcome] = field(default_factory=list)
     is_dry_run: bool = False
 

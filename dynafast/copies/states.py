@@ -11,6 +11,7 @@ from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.dynamodb.streams.redaction import without_records
 from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, database_prefix
+from dynafast.wording import key_text
 
 __all__ = [
     "ATOMIC_ITEMS",
@@ -19,6 +20,7 @@ __all__ = [
     "exported_state",
     "redacted",
     "scope_text",
+    "stored_key_text",
     "stored_prefixes",
     "table_of",
     "table_row",
@@ -80,6 +82,17 @@ def stored_prefixes(prefix: bytes) -> tuple[bytes, ...]:
     items = (items_prefix(prefix), item_key(b"", prefix))
     atomic = (*items, *(database_prefix(number) + prefix for number in range(DATABASES_COUNT)))
     return (prefix, *items, *(ATOMIC_PREFIX + one for one in atomic))
+
+
+def stored_key_text(stored_key: bytes) -> str:
+    """Return words for a stored key: its name in quotes, with its item or its Redis database."""
+    if (names := split_item(stored_key)) is not None:
+        return f"'{key_text(names[0])}' with item '{key_text(names[1])}'"
+    key = stored_key.removeprefix(ATOMIC_PREFIX)
+    for number in range(1, DATABASES_COUNT):
+        if key.startswith(prefix := database_prefix(number)):
+            return f"'{key_text(key.removeprefix(prefix))}' in database {number}"
+    return f"'{key_text(key)}'"
 
 
 def scope_text(prefix: bytes) -> str:

@@ -120,11 +120,11 @@ class TableSource:
                 f"there is no table {asked.name!r}, and the files do not say what its key is. Create it first, or pass"
                 " the output of aws dynamodb describe-table with --description FILE"
             )
-        if asked.as_new and description is not None:
-            self.mode = Mode.RESET
+        if asked.as_new:
+            self.mode = Mode.OVERWRITE if description is None else Mode.RESET
         else:
-            # Like every export of dynafast, that of a table overwrites only with --as-new.
-            self.mode = Mode.OVERWRITE if listing.description is None else Mode.FILL
+            # Only an export of dynafast has a description among its files.
+            self.mode = Mode.CREATE if listing.description is None else Mode.FILL
         self._table = _table_of(self.blueprint, asked.name)
         self._size = sum(file.path.stat().st_size for file in self._files) or 1
         self._done = 0.0

@@ -54,6 +54,7 @@ class Mode(Enum):
 
     COMPARE = auto()  # write nothing, and count what is missing
     FILL = auto()  # write the items that are missing
+    CREATE = auto()  # as FILL, and tell the items that differ from those that are there already
     OVERWRITE = auto()  # write all items
     RESET = auto()  # write all items, and give the table its saved indexes and settings
 
@@ -158,7 +159,9 @@ class Restore:
     Attributes:
         name: the table to write.
         origin: the prefix of the saved table, by which it is recognised; None: it is from elsewhere.
-        counts: items by outcome: "written", "left" (the table has them), "expired" or "deleted" (only compared).
+        counts: items by outcome: "written", "left" (the table has them), "kept" (it has other values), "expired" or
+            "deleted" (only compared).
+        first_kept: the first item that was not written because the table has other values.
         warnings: what else the user should know.
         shortfalls: what the table will lack of the saved one, although its items are written.
         created: whether `begin` has created the table.
@@ -172,6 +175,7 @@ class Restore:
     warnings: list[str] = field(default_factory=list)
     shortfalls: list[str] = field(default_factory=list)
     created: bool = False
+    first_kept: Sized | None = None
     table: Table = field(init=False)
     _view: str | None = None  # of the stream that the table gets once it has its items
     _present: int = 0  # items of this batch that the table had
@@ -274,6 +278,8 @@ class Restore:
             self._present += old is not None
             if old is not None and self.mode is Mode.FILL:
                 raise ConditionalCheckFailed
+            if old is not None and self.mode is Mode.CREATE and old.attributes != item.attributes:
+                raise ConditionalCheckFailed
             return item, {}
 
         context, table = self.context, self.table
@@ -290,7 +296,10 @@ class Restore:
         try:
             yield from storage.change(context, table, item.attributes, decide)
         except ConditionalCheckFailed:
-            return "left"
+            if self.mode is Mode.FILL:
+                return "left"
+            self.first_kept = self.first_kept or item
+            return "kept"
         return "written"
 
     def finish(self) -> Operation[None]:

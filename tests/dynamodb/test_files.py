@@ -389,12 +389,29 @@ def test_every_kind_of_value_survives_a_round_trip(cluster, db, description, tmp
         assert db.get_item(TableName="first", Key=item(pk="p", sk=0))["Item"] == expected
 
 
+def test_amazons_files_replace_an_item_only_on_request(cluster, db, tmp_path):
+    db.create_table(**{**TABLE, "TableName": "moved"})
+    db.put_item(TableName="moved", Item=item(pk="unrelated", sk=0))
+    words = ["import", amazon_export(tmp_path), "--table", "moved"]
+    for _ in range(2):
+        assert run(cluster, *words).returncode == 0
+    newer = ITEMS[1] | item(gk="newer")
+    db.put_item(TableName="moved", Item=newer)
+    db.delete_item(TableName="moved", Key=item(pk="p", sk=1))
+    status, text = said(run(cluster, *words))
+    assert (status, "other values for 1 item" in text, "--as-new" in text) == (4, True, True), text
+    for option, expected in (("--accept=existing", newer), ("--as-new", ITEMS[1])):
+        assert run(cluster, *words, option).returncode == 0
+        assert db.get_item(TableName="moved", Key=item(pk="p", sk=0))["Item"] == expected
+        assert db.scan(TableName="moved")["Count"] == 5
+
+
 def test_a_table_that_exists_gets_the_last_of_equal_keys_once_each_doubt_is_accepted(cluster, db, tmp_path):
     db.create_table(**{**TABLE, "TableName": "existing"})
     db.put_item(TableName="existing", Item=item(pk="p", sk=1, gk="old"))
     items = [item(pk="p", sk=1, gk="first"), item(pk="p", sk=1.0, gk="last"), item(pk="p", sk=2, gk=7)]
     (file := tmp_path / "scan.json").write_text(scan_output(items, NextToken="more"))
-    words = ["import", file, "--table", "existing"]
+    words = ["import", file, "--table", "existing", "--as-new"]
     for doubt in ("differences", "incomplete", "duplicates"):
         status, text = said(run(cluster, *words))
         assert (status, f"--accept {doubt}" in text, db.scan(TableName="existing")["Count"]) == (4, True, 1), text

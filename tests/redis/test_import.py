@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import re
 import shlex
 import time
 from collections.abc import Iterator
@@ -89,8 +90,36 @@ def test_a_second_run_brings_the_changes_of_the_urls_database(url, cluster) -> N
         old.rpush("text", "now a list")
         old.srem("set", "a")
         target(cluster, database).delete("number")
-        assert run(cluster, f"{url}/{database}") == 0
+        assert run(cluster, f"{url}/{database}", "--as-new") == 0
         assert contents(target(cluster, database)) == contents(old)
+
+
+@pytest.mark.parametrize("database", [0, 2])
+def test_a_second_run_adds_what_is_missing_and_replaces_nothing(url, cluster, capsys, database) -> None:
+    old = connect(url, database)
+    new = target(cluster, database)
+    fill(old)
+    new.set("unrelated", "stays")
+    assert run(cluster, url) == 0
+    new.delete("text")
+    assert run(cluster, url) == 0
+    assert contents(new) == contents(old) | {b"unrelated": (b"stays", False)}
+
+    new.incr("number")
+    new.sadd("set", "newer")
+    new.set("hash", "now a string")
+    new.delete("text")
+    new.rpush("text", "now a list")
+    new.expire("session", 10**7)
+    new.persist("zset")
+    before = contents(new)
+    old.set("added", "later")
+    assert run(cluster, url) == 4
+    assert re.search(r"other values for 6 keys.*--as-new.*--accept existing", capsys.readouterr().err, re.DOTALL)
+    assert run(cluster, url, "--accept", "existing", "--json") == 0
+    assert json.loads(capsys.readouterr().out)["kept"] == 6
+    assert contents(new) == before | {b"added": (b"later", False)}
+    assert new.ttl("session") > 10**6
 
 
 def test_what_cannot_move_is_listed_and_the_rest_is_copied(url, cluster, capsys) -> None:
@@ -185,17 +214,17 @@ def test_a_slow_source_does_not_lengthen_ttls(url, cluster, monkeypatch) -> None
 
 def test_failed_writes_are_retried_once_and_then_listed(url, cluster, capsys, monkeypatch) -> None:
     connect(url).mset({"good": 1, "flaky": 1, "bad": 1})
-    real, failures = Call.restore_many, {b"flaky": 1, b"bad": 2}
+    real, failures = Call.create_many, {b"flaky": 1, b"bad": 2}
 
-    def restore_many(call, items, **options):
+    def create_many(call, items):
         outcomes = []
-        for key, outcome in (yield from real(call, items, **options)):
+        for key, outcome in (yield from real(call, items)):
             name = key.removeprefix(ATOMIC_PREFIX)
             failures[name] = failures.get(name, 0) - 1
             outcomes.append((key, WriteUncertainError("no response") if failures[name] >= 0 else outcome))
         return outcomes
 
-    monkeypatch.setattr(Call, "restore_many", restore_many)
+    monkeypatch.setattr(Call, "create_many", create_many)
     assert run(cluster, url) == 5
     assert capsys.readouterr().out == "database 0, key 'bad': the write failed: no response\n2 keys written, 1 failed\n"
 
@@ -203,11 +232,11 @@ def test_failed_writes_are_retried_once_and_then_listed(url, cluster, capsys, mo
 def test_an_import_gives_up_when_the_cluster_takes_nothing(url, cluster, capsys, monkeypatch) -> None:
     connect(url).mset(dict.fromkeys(map(str, range(5000)), 1))
 
-    def restore_many(_call, items, **_):
+    def create_many(_call, items):
         yield from ()
         return [(key, WriteUncertainError("no response")) for key, _ in items]
 
-    monkeypatch.setattr(Call, "restore_many", restore_many)
+    monkeypatch.setattr(Call, "create_many", create_many)
     assert run(cluster, url, "--json") == 5
     said = capsys.readouterr()
     assert json.loads(said.out)["failed"] < 2500

@@ -1,9 +1,9 @@
 """Calls that write keys with the versions that they had in an export."""
 
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from hashlib import blake2b
 from io import BytesIO
-from typing import Any
+from typing import Any, Literal
 
 from dynafast._ext.client.arguments import (
     as_value,
@@ -26,6 +26,12 @@ from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, RESERVED_PREFIX,
 
 _ATOMIC_RESERVED = ATOMIC_PREFIX + RESERVED_PREFIX
 
+# An expiry travels as a TTL, so two imports of one value give it slightly different ones.
+EXPIRY_TOLERANCE_MS = 5000
+
+type Created = Restored | Literal["kept"]
+type _Saved = Sequence[tuple[bytes, Sequence[Version]]]
+
 
 class RestoreCalls(BulkCalls, AtomicCalls):
     """The import of one batch of keys."""
@@ -46,10 +52,79 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         restored = yield from self._restore(others, origin=origin, replace=replace)
         if atomic:
             restored |= yield from self._restore_atomic(atomic, origin=origin, replace=replace)
-        for outcome in restored.values():
-            if isinstance(outcome, UnavailableError):
-                outcome.advice = ""  # a restore takes no quorum
+        _drop_advice(restored.values())
         return [(key, restored[key]) for key, _ in items]
+
+    def create_many(self, items: _Saved) -> Generator[Step, Any, list[tuple[bytes, Created | DynafastError]]]:
+        """Write the keys that have no value, also deleted ones. The client must have heard from a node.
+
+        A key that has these very values counts as "written", so that a call can be repeated. One with other values or
+        another expiry is "kept". One whose versions have expired is "left".
+        """
+        live = {key: self._unexpired(versions) for key, versions in items}
+        atomic = {key: versions[-1] for key, versions in live.items() if versions and key.startswith(ATOMIC_PREFIX)}
+        others = {key: versions for key, versions in live.items() if versions and key not in atomic}
+        outcomes: dict[bytes, Created | DynafastError] = dict.fromkeys(live, "left")
+        outcomes.update((yield from self._create(others)))
+        outcomes.update((yield from self._create_atomic(atomic)))
+        _drop_advice(outcomes.values())
+        return [(key, outcomes[key]) for key, _ in items]
+
+    def _unexpired(self, versions: Sequence[Version]) -> list[Version]:
+        now = self._core.time
+        return [version for version in versions if not version.end or to_ms(version.end - now) > 0]
+
+    def _create(self, wanted: dict[bytes, list[Version]]) -> Generator[Step, Any, dict[bytes, Created | DynafastError]]:
+        outcomes: dict[bytes, Created | DynafastError] = {}
+        outcomes.update((yield from self._restore(list(wanted.items()), origin=None, replace=False)))
+        refused = [key for key, outcome in outcomes.items() if outcome == "left"]
+        if not refused:
+            return outcomes
+        deleted = []
+        for key, found in zip(refused, (yield from self._get_all(refused, {}, None)), strict=True):
+            if isinstance(found, DynafastError):
+                outcomes[key] = found
+            elif found.versions:
+                outcomes[key] = "written" if self._are_same(found.versions, wanted[key]) else "kept"
+            else:
+                deleted.append((key, wanted[key]))
+        outcomes.update((yield from self._restore(deleted, origin=None, replace=True)))
+        return outcomes
+
+    def _create_atomic(
+        self, wanted: dict[bytes, Version]
+    ) -> Generator[Step, Any, dict[bytes, Created | DynafastError]]:
+        outcomes: dict[bytes, Created | DynafastError] = {}
+        outcomes.update((yield from self._set_atomic(wanted, replace=False)))
+        refused = [key for key, outcome in outcomes.items() if outcome == "left"]
+        for collections in (False, True):
+            keys = [key for key in refused if key.startswith(COLLECTION_PREFIX) == collections]
+            if not keys:
+                continue
+            states = yield from self._try_atomic(list(map(_atomic_name, keys)), None, collections=collections)
+            for key, state in zip(keys, states, strict=True):
+                if isinstance(state, DynafastError):
+                    outcomes[key] = "kept" if is_wrong_type(state) else state
+                    continue
+                value, version, end, _ = state
+                # If the value has expired or was deleted just now, the key stays "left".
+                if value is not None:
+                    found = Version(0, 0, version, b"", value, end)
+                    outcomes[key] = "written" if self._are_same([found], [wanted[key]]) else "kept"
+        return outcomes
+
+    def _are_same(self, found: Sequence[Version], wanted: Sequence[Version]) -> bool:
+        """Whether two sets of siblings have the same values, with about the same expiries."""
+        if len(found) != len(wanted):
+            return False
+        # A write shortens a TTL that exceeds the limit, so all expiries that are decades away count as equal.
+        latest_ms = to_ms(self._core.time) + TTL_MAX_MS // 2
+        ours = sorted((one.value, min(to_ms(one.end), latest_ms)) for one in found)
+        theirs = sorted((one.value, min(to_ms(one.end), latest_ms)) for one in wanted)
+        return all(
+            value == other and abs(end_ms - other_ms) <= EXPIRY_TOLERANCE_MS
+            for (value, end_ms), (other, other_ms) in zip(ours, theirs, strict=True)
+        )
 
     def _restore(
         self, items: Sequence[tuple[bytes, Sequence[Version]]], *, origin: bytes | None, replace: bool
@@ -64,10 +139,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
             there = yield from self._get_all([key for key, _ in items], {}, None)
             return {key: _compared(found) for (key, _), found in zip(items, there, strict=True)}
         now = self._core.time
-        left = {
-            key: [version for version in versions if not version.end or to_ms(version.end - now) > 0]
-            for key, versions in items
-        }
+        left = {key: self._unexpired(versions) for key, versions in items}
         outcomes: dict[bytes, Restored | DynafastError] = {key: "written" if left[key] else "left" for key in left}
         begun: set[bytes] = set()
         several = {} if replace else {key: versions for key, versions in left.items() if len(versions) > 1}
@@ -126,6 +198,15 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 elif not state[1]:  # a key that has a version has a value, or was deleted
                     new[key] = wanted[key]
             wanted = new
+        return outcomes | (yield from self._set_atomic(wanted, replace=replace))
+
+    def _set_atomic(
+        self, wanted: dict[bytes, Version], *, replace: bool
+    ) -> Generator[Step, Any, dict[bytes, Restored | DynafastError]]:
+        """Write atomic keys. Without *replace*, one that has a value is "left"."""
+        outcomes: dict[bytes, Restored | DynafastError] = dict.fromkeys(wanted, "left")
+        if not wanted:
+            return outcomes
         asked: list[tuple[Any, ...]] = []
         drawn = BytesIO(self._core.random.randbytes(16 * len(wanted)))  # at once, as in `_restore`
         for stored, version in wanted.items():
@@ -145,9 +226,21 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 result: Any = self._changed_to(response)[0] if key.startswith(_ATOMIC_RESERVED) else None  # of LOAD
                 refused = isinstance(result, list) and result != ["OK"]
                 outcomes[key] = BadRequestError(str(result[0]).removeprefix("-ERR ")) if refused else "written"
-            elif not isinstance(response, RefusedError) or response.code != "conflict":  # else somebody was faster
+            elif replace or not _finds_value(response):
                 outcomes[key] = response
         return outcomes
+
+
+def _finds_value(error: DynafastError) -> bool:
+    """Whether a write of an absent atomic key was refused because the key has a value."""
+    return is_wrong_type(error) or (isinstance(error, RefusedError) and error.code == "conflict")
+
+
+def _drop_advice(outcomes: Iterable[object]) -> None:
+    """Remove the advice to lower a quorum, since an import takes none."""
+    for outcome in outcomes:
+        if isinstance(outcome, UnavailableError):
+            outcome.advice = ""
 
 
 def _restored_id(version: Version) -> bytes:

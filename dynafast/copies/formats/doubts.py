@@ -18,6 +18,7 @@ class Doubt(StrEnum):
     INCOMPLETE = "incomplete"
     EMPTY = "empty"
     DIFFERENCES = "differences"
+    EXISTING = "existing"
 
 
 class Doubts:
@@ -38,6 +39,14 @@ class Doubts:
         if kind in self.accepted:
             return None
         return BadRequestError(f"{cause}. To {outcome}, add --accept {kind}")
+
+    def kept(self, owner: str, amount: str, example: str) -> BadRequestError | None:
+        """Return the `failure` of an import that has kept the values of *owner*, a cluster or a table."""
+        cause = (
+            f"{owner} has other values for {amount}, such as {example}. They may be newer, so they were kept."
+            " To replace them, run the import again with --as-new"
+        )
+        return self.failure(Doubt.EXISTING, cause, "keep them")
 
     def check(self, kind: Doubt, cause: str, outcome: str) -> None:
         """Raise the `failure`, if there is one."""
