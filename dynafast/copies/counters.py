@@ -1,62 +1,158 @@
-"""Notices when an import has mixed a file's counter with one that the cluster had.
+"""Keeps an import from mixing a file's counter with one that the cluster has.
 
-An import deletes no item, and by default replaces none. But the items of a counter make sense only together.
+An import deletes no item, and by default replaces none. But the items of a counter make sense only together. So a
+counter is written only if the cluster will then have exactly the file's items.
 
 May not: touch a socket, a clock or a random source; wait.
 """
 
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from dynafast.client.counters import calls
-from dynafast.client.counters.layout import CounterWindow, window_id
+from dynafast.client.counters import calls, requests
+from dynafast.client.counters.layout import CounterWindow, Zero, window_id
 from dynafast.client.counters.requests import View
+from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.jobs import Job, of_target
-from dynafast.copies.pipeline import retried
+from dynafast.copies.pipeline import Page, paged, retried
+from dynafast.copies.sink import States
 from dynafast.copies.states import State
 from dynafast.errors import DynafastError, RefusedError
 from dynafast.wording import count_text, key_text
 
+_RESET_ADVICE = "To get the file's count, run dynafast counter reset KEY --to COUNT"
+
 
 class ImportedCounters:
-    """The counts that a file has. An export lists the items of a counter one after the other."""
+    """The source for the states of a file, without the counters that would be mixed.
 
-    def __init__(self) -> None:
-        self._counts: dict[bytes, int] = {}  # by the id of the window
+    An export lists the items of a counter one after the other. *replace*: whether the import replaces items.
 
-    def noting(self, states: Iterable[State]) -> Iterator[State]:
-        """Yield the states, and add up the counters among them."""
-        view: View | None = None
-        for state in states:
-            id = window_id(state.stored_key) if state.versions else None
-            if view is not None and state.versions and id != view.window.id:
-                self._counts[view.window.id], view = view.value(), None
-            if id is not None:
-                view = view or View(CounterWindow.of(id))
-                name = state.stored_key[len(view.window.series.items.head) :]
-                with suppress(RefusedError):  # a malformed item, which the comparison will report
-                    view.take(name, [version.value for version in state.versions], None)
-            yield state
-        if view is not None:
-            self._counts[view.window.id] = view.value()
+    Attributes:
+        left_count: how many items it has left out.
+    """
+
+    def __init__(self, states: Iterable[State], *, replace: bool) -> None:
+        self._replace = replace
+        self._batches = _with_whole_counters(states)
+        self._batch: States | None = None
+        self._pages: deque[Page[States]] = deque()
+        # These go by the id of the window: the file's count, and for those that are left out also the cluster's.
+        self._written: dict[bytes, int] = {}
+        self._kept: dict[bytes, tuple[int, int]] = {}
+        self.left_count = 0
+
+    def read(self) -> Job[Page[States] | None]:
+        """See `Source.read`."""
+        while not self._pages:
+            self._batch = self._batch or next(self._batches, None)
+            if self._batch is None:
+                return None
+            for saved in _views(self._batch):
+                yield from self._decide(saved)
+            taken = self._batch
+            if self._kept:
+                taken = [state for state in taken if _window_of(state) not in self._kept]
+            self.left_count += len(self._batch) - len(taken)
+            self._pages.extend(paged(taken))
+            self._batch = None
+        return self._pages.popleft()
+
+    def _decide(self, saved: View) -> Job[None]:
+        window = saved.window
+        if window.id in self._kept:
+            return
+        if window.id not in self._written:
+            # Lanes that the cluster has folded count too, since the file's base may not cover them.
+            live = yield from of_target(partial(requests.scan, window=window, options={}, after=-1))
+            if live.time < window.expiry and not _is_covered(live, saved, replace=self._replace):
+                self._kept[window.id] = (live.value(), saved.value())
+                return
+        self._written[window.id] = saved.value()
+
+    def judge_kept(self, doubts: Doubts) -> DynafastError | None:
+        """Return the error for the counters that were left out, unless they have the file's counts already."""
+        differing = [_difference(id, live, saved) for id, (live, saved) in self._kept.items() if live != saved]
+        if not differing:
+            return None
+        cause = (
+            f"the cluster has its own items for {count_text(len(differing), 'counter')}, which the import has not"
+            f" changed: {differing[0]}. {_RESET_ADVICE}"
+        )
+        return doubts.failure(Doubt.EXISTING, cause, "keep the cluster's")
 
     def compare(self) -> Job[str | None]:
-        """Read the counters from the cluster. If some have another count there, return a sentence about that."""
-        differing, example = 0, ""
-        for id, expected in self._counts.items():
+        """Read the counters that were written. If some have another count than the file, return a sentence about that.
+
+        That takes an increment during the import, or the tombstone of an item.
+        """
+        differing = []
+        for id, expected in self._written.items():
             window = CounterWindow.of(id)
-            key = key_text(bytes(window.series.items.key))
             try:
                 view = yield from retried(partial(of_target, partial(calls.read_window, window=window)))
             except DynafastError as error:
-                return f"the counter {key} could not be compared with the file, nor could later ones: {error}"
+                return f"the counter {_name(id)} could not be compared with the file, nor could later ones: {error}"
             if view.value() != expected and view.time < window.expiry:
-                differing += 1
-                example = example or f"{key} is {view.value()}, and {expected} in the file"
+                differing.append(_difference(id, view.value(), expected))
         if not differing:
             return None
         return (
-            f"the cluster has mixed {count_text(differing, 'counter')} of the file with its own items: {example}."
-            " To get the file's count, run dynafast counter reset KEY --to COUNT"
+            f"the cluster has changed or deleted items of {count_text(len(differing), 'counter')} of the file:"
+            f" {differing[0]}. {_RESET_ADVICE}"
         )
+
+
+def _is_covered(live: View, saved: View, *, replace: bool) -> bool:
+    """Whether the file has each item that the cluster has of a counter. Unless it may *replace* it, also its value."""
+    lanes = {lane.name: lane._replace(context=None) for lane in saved.lanes}
+    pairs: list[tuple[object, object]] = [(one._replace(context=None), lanes.get(one.name)) for one in live.lanes]
+    if live.base:
+        pairs.append((live.base, saved.base or None))
+    if live.zero != Zero():
+        pairs.append((live.zero, None if saved.zero == Zero() else saved.zero))
+    return all(theirs is not None and (replace or ours == theirs) for ours, theirs in pairs)
+
+
+def _window_of(state: State) -> bytes | None:
+    return window_id(state.stored_key) if state.versions else None
+
+
+def _with_whole_counters(states: Iterable[State]) -> Iterator[States]:
+    """Yield the states in batches of about a page, none of which ends among the items of a counter."""
+    begun: States = []
+    for page in paged(states):
+        batch = [*begun, *page.content]
+        last = next((_window_of(state) for state in reversed(batch) if state.versions), None)
+        begun = [] if last is None else [state for state in batch if _window_of(state) == last]
+        if begun:
+            batch = [state for state in batch if _window_of(state) != last]
+        if batch:
+            yield batch
+    if begun:
+        yield begun
+
+
+def _views(states: States) -> Iterable[View]:
+    """Return the counters among some states."""
+    views: dict[bytes, View] = {}
+    for state in states:
+        if (id := _window_of(state)) is None:
+            continue
+        if id not in views:
+            views[id] = View(CounterWindow.of(id))
+        name = state.stored_key[len(views[id].window.series.items.head) :]
+        # The final comparison reports a malformed item.
+        with suppress(RefusedError):
+            views[id].take(name, [version.value for version in state.versions], None)
+    return views.values()
+
+
+def _name(id: bytes) -> str:
+    return key_text(bytes(CounterWindow.of(id).series.items.key))
+
+
+def _difference(id: bytes, live: int, saved: int) -> str:
+    return f"{_name(id)} is {live}, and {saved} in the file"

@@ -216,7 +216,7 @@ def test_a_restore_takes_a_counter_back_as_a_whole(pair, clients, command, tmp_p
 
 
 @pytest.mark.parametrize("file", ["all.dyn", "all.jsonl"])
-def test_an_import_moves_a_counter_and_fails_if_it_mixes_two(pair, clients, command, tmp_path, file):
+def test_an_import_moves_a_counter_and_never_mixes_two(pair, clients, command, tmp_path, file):
     count_to_111(clients[0])
     command(pair[0], "export", tmp_path / file)
     options = ["--as-new"]  # earlier tests have left tombstones
@@ -224,8 +224,28 @@ def test_an_import_moves_a_counter_and_fails_if_it_mixes_two(pair, clients, comm
         assert "counter" not in command(pair[1], "import", tmp_path / file, *options)
     clients[1].counter("views").add(2)
     assert clients[1].counter("views").value() == 113
-    assert "views is 113, and 111 in the file" in command(pair[1], "import", tmp_path / file, *options, expected=4)
-    command(pair[1], "import", tmp_path / file, *options, "--accept", "differences")
+    add_in_new_lane(clients[0], "views", 1000)
+    clients[0].put(f"beside {file}", "v")
+    command(pair[0], "export", later := tmp_path / f"later-{file}")
+    for options in [], ["--as-new"]:
+        said = command(pair[1], "import", later, *options, expected=4)
+        assert clients[1].counter("views").value() == 113
+        assert "views is 113, and 1111 in the file" in said
+    assert clients[1].get(f"beside {file}").value == b"v"
+    command(pair[1], "import", later, "--accept", "existing")
+    assert clients[1].counter("views").value() == 113
+
+
+def test_an_import_finishes_a_counter_that_it_has_begun(pair, clients, command, tmp_path):
+    for _ in range(3):
+        add_in_new_lane(clients[0], "begun", 10)
+    command(pair[0], "export", whole := tmp_path / "all.jsonl", "--prefix", "begun")
+    (part := tmp_path / "part.jsonl").write_text(whole.read_text().splitlines()[0])
+    command(pair[1], "import", part, "--accept", "incomplete")
+    command(pair[1], "import", whole)
+    assert clients[1].counter("begun").value() == 30
+    for client in clients:
+        client.sorted_map("begun").delete_range()
 
 
 def test_counters_survive_a_clock_that_was_a_year_ahead(pair, clients, command, tmp_path):
