@@ -131,8 +131,8 @@ def restore(
         prefix: restore only the keys that begin with it, their items, and the tables whose names do.
         table: restore only this DynamoDB table. Tables need the extra ``dynamodb``.
         new_name: give that table this name.
-        overwrite: allow a cluster with data, and replace the keys and tables that the backup has.
-        exact: as *overwrite*, and delete the keys and tables that the backup lacks.
+        overwrite: allow a cluster with data, and replace the keys, items and tables' definitions that the backup has.
+        exact: as *overwrite*, and delete the keys, items and tables that the backup lacks.
         accept: the doubts that do not fail the restore, of "incomplete", "empty" and "differences".
         rate: write at most so many keys per second; None: no limit.
         timeout: seconds without progress after which the restore fails.

@@ -24,6 +24,7 @@ from dynafast.dynamodb.tables.integrity import MALFORMED
 from dynafast.dynamodb.tables.schema import Sized, Table
 
 Rows = Callable[[], Iterable[tuple[Address, bytes]]]  # each call reads the copy again
+Changes = Iterable[tuple[Address, bytes | None]]  # rows that were written, or with None deleted
 
 
 @dataclass(slots=True)
@@ -112,17 +113,39 @@ class SavedTables:
     def items(self, names: Container[str]) -> Iterator[SavedItem]:
         """Read the copy again, and yield the envelopes of some tables."""
         for address, value in self._rows():
-            shard = layout.shard_of(address.key)
-            if shard is None or shard.kind != layout.ITEMS or shard.table not in names:
+            if (table := self._owner(address, names)) is not None:
+                yield SavedItem(table, address.name, value)
+
+    def deletions(self, changes: Changes, names: Container[str]) -> Iterator[tuple[str, bytes]]:
+        """Yield the table and the name of each item of some tables that is absent after the changes.
+
+        The envelope of a deleted item may stay for a while, with receipts or stream records.
+        """
+        for address, value in changes:
+            if (table := self._owner(address, names)) is None:
                 continue
-            if shard.prefix == self.tables[shard.table].prefix:
-                yield SavedItem(shard.table, address.name, value)
+            try:
+                is_absent = self._committed_item(value) is None
+            except (ApiError, *MALFORMED):  # `item` reports it
+                continue
+            if is_absent:
+                yield table, address.name
+
+    def _owner(self, address: Address, names: Container[str]) -> str | None:
+        """Return which of some tables has an item at an address, if one has."""
+        shard = layout.shard_of(address.key)
+        if shard is None or shard.kind != layout.ITEMS or shard.table not in names:
+            return None
+        return shard.table if shard.prefix == self.tables[shard.table].prefix else None
+
+    def _committed_item(self, value: bytes | None) -> Sized | None:
+        held = envelope.decode(value)
+        return (self.outcome(held) if isinstance(held, Lock) else held).item
 
     def item(self, saved: SavedItem, table: Table) -> Sized | None:
         """Return the item in an envelope, if it has one. Raises ValueError unless it is valid and fits *table*."""
         try:
-            held = envelope.decode(saved.value)
-            found = (self.outcome(held) if isinstance(held, Lock) else held).item
+            found = self._committed_item(saved.value)
             if found is None:
                 return None
             attributes = normal_item(found.attributes)

@@ -400,8 +400,27 @@ def test_a_prefix_selects_a_table_only_by_its_name(run, target, tmp_path):
         done = run("restore", str(tmp_path), "--prefix", "cart/", *options, *at)
         assert (done.status, "--table cart restores it" in done.err) == (0, True), done.err
         assert (table_of(db, "cart"), client.get(b"cart/ada").value) == (before, b"milk")
-    assert run("restore", str(tmp_path), "--prefix", "car", "--overwrite", *at).status == 0
-    assert len(db.scan(TableName="cart")["Items"]) == 4
+    for option, count in ("--overwrite", 5), ("--exact", 4):
+        assert run("restore", str(tmp_path), "--prefix", "car", option, *at).status == 0
+        assert len(db.scan(TableName="cart")["Items"]) == count
+        assert db.get_item(TableName="cart", Key=item(pk="p0", sk=0))["Item"] == row(0)
+
+
+def test_overwrite_deletes_only_the_items_that_an_increment_saw_deleted(run, source, tmp_path):
+    db = source.db
+    at = ("--at", source.at)
+    create(db, "partly")
+    db.delete_item(TableName="partly", Key=item(pk="p0", sk=0))
+    assert run("backup", str(tmp_path), "--prefix", "partly", *at).status == 0
+    db.delete_item(TableName="partly", Key=item(pk="p1", sk=1))
+    db.transact_write_items(TransactItems=[{"Delete": {"TableName": "partly", "Key": item(pk="p2", sk=2)}}])
+    assert run("backup", str(tmp_path), "--prefix", "partly", *at).status == 0
+    for number in 0, 1, 2, 9:
+        db.put_item(TableName="partly", Item=row(number))
+    assert b"2 others deleted" in run("restore", str(tmp_path), "--overwrite", *at).out
+    for items in table_of(db, "partly"):
+        assert sorted(json.loads(one)["sk"]["N"] for one in items) == ["0", "3", "9"]
+    db.delete_table(TableName="partly")
 
 
 def test_only_an_exact_restore_deletes_what_has_expired_in_the_backup(run, target, tmp_path):

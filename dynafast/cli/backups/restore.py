@@ -25,8 +25,8 @@ from dynafast.copies.formats.doubts import Doubt
 @prefix_option
 @click.option("--table", metavar="NAME", callback=check_table_name, help="Only this DynamoDB table.")
 @click.option("--as", "name", metavar="NEW", callback=check_table_name, help="With --table: give it this name.")
-@click.option("--overwrite", is_flag=True, help="Allow a cluster with data: replace the keys and tables of the backup.")
-@click.option("--exact", is_flag=True, help="As --overwrite, and delete all keys and tables that the backup lacks.")
+@click.option("--overwrite", is_flag=True, help="Allow a cluster with data: replace the keys and items of the backup.")
+@click.option("--exact", is_flag=True, help="As --overwrite, and delete all keys, items and tables that it lacks.")
 @click.option(
     "--accept",
     "accepted",

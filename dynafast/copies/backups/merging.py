@@ -48,6 +48,10 @@ class Merged:
         full = map(_only_fences, merged_runs(first_run, *self._rest.runs()))
         return merged_runs(full, *self._increments.runs())
 
+    def changes(self) -> Iterable[StatePage]:
+        """Return ascending pages with the last state of each key that an increment has."""
+        return merged_runs(*self._increments.runs())
+
     def close(self) -> None:
         """Delete the temporary files."""
         self._rest.close()

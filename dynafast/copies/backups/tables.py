@@ -17,7 +17,7 @@ from dynafast.copies.tables import Loader
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.requests import tables
 from dynafast.dynamodb.restore import Mode, Refused, Restore
-from dynafast.dynamodb.saved import Rows, SavedTable, SavedTables
+from dynafast.dynamodb.saved import Changes, Rows, SavedTable, SavedTables
 from dynafast.dynamodb.steps import Operation
 from dynafast.dynamodb.tables import catalog
 
@@ -58,13 +58,16 @@ class Tables:
                     )
                 self._surplus.append(name)
 
-    def restore(self, meter: Meter, doubts: Doubts) -> Job[list[TableOutcome]]:
-        """Give each table its saved definition and exactly its saved items, and delete the surplus tables."""
+    def restore(self, meter: Meter, doubts: Doubts, changes: Changes) -> Job[list[TableOutcome]]:
+        """Give each table its saved definition and items, and delete the surplus tables.
+
+        An exact restore deletes all other items. Any other deletes only those that the *changes* of increments delete.
+        """
         for name in self._orphans:
             doubts.mention(f"the table {name!r} is not restored, since it did not exist throughout the backup")
         context, remedy = (yield from new_context()), "Run the restore again with --overwrite"
-        loader = Loader(context, meter, doubts, remedy, removes=True, exact=self._exact)
-        outcomes = yield from loader.load_saved(self._saved, self._names, Mode.RESET, _check_defined)
+        loader = Loader(context, meter, doubts, remedy, exact=self._exact)
+        outcomes = yield from loader.load_saved(self._saved, self._names, Mode.RESET, _check_defined, changes)
         for name in self._surplus:
             try:
                 yield from perform(tables.delete_table(context, {"TableName": name}))
@@ -78,7 +81,7 @@ def _check_table(saved: SavedTable, name: str, *, overwrite: bool) -> Job[None]:
     if record.table is not None and not overwrite:
         raise BackupError(
             f"the table {name!r} exists, so nothing was written. --as NEW restores beside it."
-            " --overwrite replaces its items, or finishes an interrupted restore"
+            " --overwrite replaces the items that the backup has, or finishes an interrupted restore"
         )
     try:
         if saved.blueprint is not None:

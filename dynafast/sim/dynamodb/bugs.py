@@ -214,7 +214,7 @@ BUGS = {
     ),
     "expired-item-deletes": copy(
         "saved-item-has-expired",
-        around(tables, "Loader", lambda loader, *given, **_: loader(*given, removes=True, exact=True)),
+        around(tables, "Loader", lambda loader, *given, **_: loader(*given, exact=True)),
     ),
     "promote-stream-without-feed": copy("promotion-without-a-feed", instead(repair, "_stream_obstacle", skipped())),
     # The next bugs concern DynamoDB Streams.
