@@ -103,6 +103,12 @@ class TableSource:
         self._asked = asked
         self._doubts = doubts
         listing = s3.list_files(asked.path)
+        if listing.lacks_manifest:
+            cause = (
+                "these are the data files of an export to S3, and without its manifests a missing one would go"
+                f" unnoticed. Name the directory that has {s3.FILES}"
+            )
+            doubts.check(Doubt.INCOMPLETE, cause, "import the files that are here")
         description = asked.description or listing.description
         self._files = [file for file in listing.files if description is None or not file.path.samefile(description)]
         encoding = None

@@ -155,6 +155,16 @@ def test_backslash_escapes_need_their_dialect(cell, quoting):
     assert texts(content, dialect=Dialect.BACKSLASH) == [cell, "last"]
 
 
+@pytest.mark.parametrize("cell", [r"C:\\\\data", r"C:\\data", r"a\\nb", r"a\nb"])
+def test_text_that_cqlsh_has_changed_is_refused(cell):
+    quoted = 'id,text\n1,"a 5\\" nail, bent"\n'
+    with pytest.raises(BadRequestError, match="--dialect cqlsh"):
+        read(quoted)
+    assert texts(quoted, dialect=Dialect.CQLSH) == ['a 5" nail, bent']
+    with pytest.raises(BadRequestError, match=r"line 3: .*versions of cqlsh"):
+        read(f"{quoted}2,{cell}\n", dialect=Dialect.CQLSH)
+
+
 @pytest.mark.parametrize(
     ("row", "dialect", "text"),
     [

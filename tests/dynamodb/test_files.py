@@ -321,6 +321,17 @@ def test_a_data_pipeline_export_must_have_the_files_of_its_manifest(load, tmp_pa
     assert load() == ITEMS
 
 
+@pytest.mark.parametrize("name", ["AWSDynamoDB/01-ab/data/0.json", "data/4bgxvuztfm3mbhq2kwmhpo7rny.json"])
+def test_an_export_without_its_manifests_is_doubtful(load, tmp_path, name):
+    (file := tmp_path / "in" / name).parent.mkdir(parents=True)
+    file.write_text(lines({"Item": one} for one in ITEMS))
+    with pytest.raises(BadRequestError, match=r"without its manifests.*--accept incomplete"):
+        load()
+    assert load(accept=["incomplete"]) == ITEMS
+    file.rename(tmp_path / "in/own.json")
+    assert load() == ITEMS
+
+
 def test_a_scan_is_incomplete_if_its_last_page_has_a_continuation(load, tmp_path):
     (directory := tmp_path / "in").mkdir()
     (directory / "page-9.json").write_text(scan_output(ITEMS[:1], NextToken="more"))

@@ -29,6 +29,8 @@ class Dialect(StrEnum):
     STANDARD = "standard"
     # In quotes or not, with a backslash before a quote, a backslash, a delimiter or a line break.
     BACKSLASH = "backslash"
+    # The same, but a cell must have no backslash once it is read. `Records._refuse_changed` says why.
+    CQLSH = "cqlsh"
     # Without quotes, with the same escapes and those of C, such as \t.
     DUMP = "dump"
     # Not at all: quotes and backslashes are text.
@@ -79,7 +81,7 @@ class Records:
         self._source = source
         self._delimiter = delimiter
         self._dialect = dialect
-        self._is_escaped = dialect in (Dialect.BACKSLASH, Dialect.DUMP)
+        self._is_escaped = dialect in (Dialect.BACKSLASH, Dialect.CQLSH, Dialect.DUMP)
         self._escapes = _Escapes(delimiter, letters=dialect is Dialect.DUMP or (not dialect and delimiter == "\t"))
         edge = re.escape(delimiter)
         self._inner_quote = re.compile(rf'[^{edge} ]"[^{edge}\r\n]')
@@ -111,6 +113,8 @@ class Records:
                         )
                     if strict and self._dialect is None:
                         self._refuse_ambiguous(lines, cells)
+                    if strict and self._dialect is Dialect.CQLSH:
+                        self._refuse_changed(lines, cells)
                     yield lines.begin, list(map(self._escapes.unmask, cells)) if self._is_escaped else cells
                     lines.begin_row()
             except csv.Error as error:
@@ -142,6 +146,19 @@ class Records:
                     " If quotes enclose cells, pass --dialect standard. If they are text, pass --dialect plain"
                 )
 
+    def _refuse_changed(self, lines: _Lines, cells: list[str]) -> None:
+        r"""Refuse a row whose text cqlsh may have changed.
+
+        It doubles each backslash, and spells a line break as \n. Its CSV writer may then escape those backslashes
+        again, depending on the version of Python. So \\n in a file is a line break, or a backslash and a letter.
+        """
+        if any(mark in cell for cell in cells for mark in ("\\", _BACKSLASH, NULL)):
+            raise BadRequestError(
+                f"line {lines.begin}: the text has a backslash or a control character, which versions of cqlsh write"
+                " differently. Export the table with another program. To store the text as cqlsh has spelled it,"
+                " pass --dialect backslash"
+            )
+
     def _may_be_escaped(self, row: str) -> bool:
         r"""Whether a program that escapes could have written a row. It would have doubled the backslash of C:\data."""
         masked = self._escapes.mask(row)
@@ -151,7 +168,9 @@ class Records:
     def _escapes_advice(self) -> str:
         if self._delimiter == "\t":
             return "For the text format of PostgreSQL or MySQL, pass --dialect dump"
-        return "For a file of cqlsh, Spark or MySQL, which escape with backslashes, pass --dialect backslash"
+        return (
+            "For Spark or MySQL, which escape with backslashes, pass --dialect backslash, and for cqlsh --dialect cqlsh"
+        )
 
     def _malformed(self, lines: _Lines, problem: str) -> MalformedError:
         text = (

@@ -36,6 +36,8 @@ FORMAT = "DYNAMODB_JSON"
 FILE_SIZE = 256 * 1024 * 1024  # of a data file, before compression
 
 _is_data = re.compile(r"[^._].*\.(json|jsonl|ndjson)(\.gz)?", re.IGNORECASE).fullmatch
+# Amazon gives each data file a random name of 26 letters and digits in base 32.
+_is_amazons = re.compile(r"[a-z2-7]{26}\.json(\.gz)?").fullmatch
 _is_md5 = re.compile(r"[A-Za-z0-9+/]{22}==").fullmatch
 
 
@@ -68,10 +70,12 @@ class FileListing(NamedTuple):
 
     Attributes:
         description: the file that describes their table, which only an export of dynafast has.
+        lacks_manifest: whether they come from an export to S3, but nothing says whether they are all of it.
     """
 
     files: list[DataFile]
     description: Path | None = None
+    lacks_manifest: bool = False
 
 
 @contextmanager
@@ -136,7 +140,8 @@ def list_files(path: Path) -> FileListing:
         raise BadRequestError(f"{str(path)!r} has no manifest, and no .json or .json.gz files: name a file in it")
     files = [DataFile(file) for file in found if file.name != DESCRIPTION]
     description = next((file for file in found if file.name == DESCRIPTION), None)
-    return FileListing(files, description)
+    is_export = any(_is_amazons(file.name) or file.resolve().match("AWSDynamoDB/*/data/*") for file in found)
+    return FileListing(files, description, lacks_manifest=is_export)
 
 
 def _natural_order(path: Path) -> str:
@@ -152,6 +157,7 @@ def _list_export(directory: Path) -> FileListing:
         urls = (str(entry.get("url")) for entry in entries)
         return FileListing([_listed_file(directory, {"dataFileS3Key": url}, "Download it again") for url in urls])
     remedy = f"Download it again, or import only what there is by naming {str(directory / 'data')!r}"
+    remedy += " with --accept incomplete"
     for name in (SUMMARY, FILES):
         if not (directory / name).is_file():
             raise BadRequestError(f"the export is unfinished or incomplete: it lacks {name}. {remedy}")
