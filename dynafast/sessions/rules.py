@@ -11,9 +11,9 @@ siblings, and the marker wins. Three rules keep it in place:
 A renewal touches the version that was loaded. Whatever replaces that version also replaces its renewals.
 
 A login can get further ids, as after a second factor. They all share one more marker, which every logout puts at the
-*login's key*. Once a login has a second id, each load reads that key too. That ends for an id that is still in use
-after `SHARED_MS`, when a read proves that there was no logout. After a *repeated* login, the old id stays valid until
-the new one is first used, because the browser may never get that.
+*login's key*. Once a login has a second id, each load reads that key too. That never ends, since another browser
+can keep another id in use. After a *repeated* login, the old id stays valid until the new one is first used, because
+the browser may never get that.
 
 During an outage, a read can miss a session that exists. The visitor then keeps the cookie. If a page stores something
 meanwhile, such as a CSRF token, that goes to a *stand-in*: a new session that yields to the original once that is
@@ -44,7 +44,6 @@ MARKER_MARGIN_MS = 3_600_000  # a marker outlives the saves by this much, which 
 REPLACED_MS = 10_000  # for so long after an id has changed, requests with the old one may still arrive
 ARRIVAL_MS = 10_000  # by then, a write has reached all regions, or the nodes have noticed an outage
 STAND_INS_MAX_COUNT = 3  # a stored stand-in that names its `Save.original` can itself have a stand-in
-SHARED_MS = 300_000  # by then, no request that has another id of the same login is still in flight
 LINKS_MAX_COUNT = 32  # keys that one logout follows
 LOGOUT = Marker(logout=True, replaced_ms=0)
 NOT_SAVED = "the session was not saved: another request has ended it, or changed its id"
@@ -137,7 +136,7 @@ class Rules:
             return Session()
         session = yield from self._read(id)
         if session._save is not None and session._save.shared:
-            session = yield from self._follow_login(id, session, session._save)
+            session = yield from self._follow_login(session, session._save)
         if session._save is not None and session._save.predecessor is not None:
             session = yield from self._take_over(id, session, session._save)
         hidden = original_id(id) or (session._save.original if session._save else None)
@@ -174,17 +173,12 @@ class Rules:
 
     # ---- the ids of one login
 
-    def _follow_login(self, id: str, session: Session, save: Save) -> Steps[Session]:
-        """End a session if another id of its login was logged out. Stop asking once that can no longer happen."""
-        may_stop = save.predecessor is None and 0 < save.shared_until_ms < to_ms(self._core.time)
+    def _follow_login(self, session: Session, save: Save) -> Steps[Session]:
+        """End a session if another id of its login was logged out."""
         for key in save.shared:
             found = yield from self._records.peek(key)
             if isinstance(found.value, Marker):
                 return (yield from self._close(session, found.value._replace(shared=())))
-            may_stop &= found.miss is not Miss.HIDDEN
-        if may_stop:
-            with suppress(DynafastError):  # the next load tries again
-                return (yield from self._amend(id, session, sharing(save, [], 0), session._record.expires_ms))
         return session
 
     def _take_over(self, id: str, session: Session, save: Save) -> Steps[Session]:
@@ -207,7 +201,7 @@ class Rules:
             if isinstance(found, Marker) and found.logout and not found.alone:
                 return (yield from self._close(session, LOGOUT))
             if old.miss is not Miss.HIDDEN:
-                used = save._replace(predecessor=None, predecessor_deadline_ms=0, shared_until_ms=now_ms + SHARED_MS)
+                used = save._replace(predecessor=None, predecessor_deadline_ms=0)
                 # That release also holds back a part of an unused id's TTL.
                 expires_ms = max(session._record.expires_ms, save.saved_ms + save.ttl_ms)
                 return (yield from self._amend(id, session, used, expires_ms))
@@ -236,7 +230,7 @@ class Rules:
         now_ms = yield from self._records.now_ms()
         # The login's marker lasts for one lifetime, so an id that may be younger than the logout gets no new deadline.
         deadline_ms = old.deadline_ms if found.miss is Miss.HIDDEN else now_ms + self._lifetime_ms
-        save = sharing(Save(data, now_ms, now_ms, deadline_ms), [key], now_ms + SHARED_MS)
+        save = Save(data, now_ms, now_ms, deadline_ms, shared=(key,))
         if repeated:
             save = save._replace(predecessor=self.key(id), predecessor_deadline_ms=old.deadline_ms)
         new_id = next_id(id, self._core.random, now_ms + min(ttl_ms, ARRIVAL_MS))
@@ -294,7 +288,7 @@ class Rules:
                 return session
             session = replace(session, _record=current)
             if not (yield from self._records.touch(key, current, ttl_ms)):  # there are siblings to merge
-                save = sharing(save, [*current.value.shared], current.value.shared_until_ms)
+                save = sharing(save, [*current.value.shared])
                 return (yield from self._write(session, save, ttl_ms))
         return replace(session, idle_s=0.0)
 
@@ -341,7 +335,7 @@ class Rules:
             login_key = self._login_key(session.id)
             shared = (login_key, self.key(successor.id))
             if repeated:
-                old = sharing(old, [login_key, *old.shared], to_ms(self._core.time) + SHARED_MS)
+                old = sharing(old, [login_key, *old.shared])
                 if (yield from self._amend(session.id, session, old, session._record.expires_ms))._save is None:
                     raise SessionEndedError(NOT_SAVED)
                 return successor

@@ -31,7 +31,6 @@ class Save(NamedTuple):
             stores the keys of the session's copies here, so both releases keep, read and mark each other's keys.
         predecessor: the key of the session from which a repeated login has copied this one, until this one is used.
         predecessor_deadline_ms: the *deadline_ms* of that session.
-        shared_until_ms: when *shared* may be dropped; 0: never.
     """
 
     data: bytes
@@ -44,7 +43,6 @@ class Save(NamedTuple):
     shared: tuple[bytes, ...] = ()
     predecessor: bytes | None = None
     predecessor_deadline_ms: int = 0
-    shared_until_ms: int = 0
 
 
 class Marker(NamedTuple):
@@ -113,13 +111,12 @@ def winner(siblings: list[Save | Marker]) -> Save | Marker:
         return Marker(logout, replaced_ms, shared, all(one.repeated for one in markers), alone)
     saves = [one for one in siblings if isinstance(one, Save)]
     saves.sort(key=lambda save: (save.changed_ms, save.saved_ms, save.data, save.shared), reverse=True)
-    until_ms = max(save.shared_until_ms for save in saves)
-    return sharing(saves[0], [key for save in saves for key in save.shared], until_ms)
+    return sharing(saves[0], [key for save in saves for key in save.shared])
 
 
-def sharing(save: Save, keys: list[bytes], until_ms: int) -> Save:
+def sharing(save: Save, keys: list[bytes]) -> Save:
     """Return a save that shares the markers of the first of these keys, each of them once."""
-    return save._replace(shared=tuple(dict.fromkeys(keys))[:SHARED_MAX_COUNT], shared_until_ms=until_ms)
+    return save._replace(shared=tuple(dict.fromkeys(keys))[:SHARED_MAX_COUNT])
 
 
 def same_change(one: Save | Marker, other: Save | Marker) -> bool:

@@ -40,9 +40,9 @@ def _never_repeated(rotate: Function, *given: object, **named: object) -> object
     return rotate(*given, **named | {"repeated": False})
 
 
-def _as_loaded(_self: Rules, _id: str, session: Session, _save: Save) -> Steps[Session]:
+def _as_loaded(*given: object) -> Steps[Session]:
     yield from ()
-    return session
+    return next(one for one in given if isinstance(one, Session))
 
 
 def _ignoring_regions(miss_in: Function, flags: int) -> object:
@@ -55,11 +55,11 @@ def _trusting_any_miss(peek: Function, self: Records, key: bytes) -> Steps[Recor
     return found if found.miss is None else Record(miss=Miss.PROVEN)
 
 
-def _trusting_the_login(follow: Function, self: Rules, id: str, session: Session, save: Save) -> Steps[Any]:
-    """Stop sharing when the time is over, whatever the read has proven."""
-    if 0 < save.shared_until_ms < (yield from self._records.now_ms()):
+def _only_at_first(follow: Function, self: Rules, session: Session, save: Save) -> Steps[Any]:
+    """Stop reading the login's marker five minutes after the session has changed."""
+    if save.changed_ms + 300_000 < (yield from self._records.now_ms()):
         return session
-    return (yield from follow(self, id, session, save))
+    return (yield from follow(self, session, save))
 
 
 def _by_last_write(winner: Function, siblings: list[Save | Marker]) -> object:
@@ -86,7 +86,7 @@ BUGS = {
     ),
     "new-id-ignores-old-one": wrong("repeated-login-loses-its-response", instead(Rules, "_take_over", _as_loaded)),
     "id-ignores-its-login": wrong("logout-with-a-hidden-new-id", instead(Rules, "_follow_login", _as_loaded)),
-    "sharing-ends-unproven": wrong("new-id-beyond-its-logout", around(Rules, "_follow_login", _trusting_the_login)),
+    "old-id-ignores-its-login": wrong("two-browsers-share-a-login", around(Rules, "_follow_login", _only_at_first)),
     "new-id-outlives-marker": wrong("new-ids-near-the-deadline", around(Records, "try_peek", _trusting_any_miss)),
     "short-marker-in-partition": wrong(
         "guest-leaves-during-a-partition", around(Records, "try_peek", _trusting_any_miss)

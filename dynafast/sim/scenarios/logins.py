@@ -10,7 +10,7 @@ from dynafast.errors import DynafastError
 from dynafast.limits import VERSIONS_MAX_COUNT
 from dynafast.protocol import Op
 from dynafast.sessions.records import Steps
-from dynafast.sessions.rules import SHARED_MS, Rules, Session, SessionEndedError, State
+from dynafast.sessions.rules import Rules, Session, SessionEndedError, State
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS
@@ -18,6 +18,8 @@ from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.sim.workloads.programs import Program
 
 HOUR_MS = 3_600_000
+# After so long, no request is still in flight.
+LONG_MS = 600_000
 REFUSED = Session()  # what a `WebServer` returns in place of raising `SessionEndedError`
 
 
@@ -241,7 +243,7 @@ def new_id_beyond_its_logout(shop: Shop) -> None:
     shop.divide()
     shop.near.log_out(shop.near.load(old))
     new = shop.far.log_in(b"ada, verified", shop.far.load(old))
-    shop.world.skip(2 * SHARED_MS * MS)
+    shop.world.skip(LONG_MS * MS)
     shop.wait(5)
     shop.expect(shop.far.load(new).state is State.LIVE, "the far side still accepts the session")
     shop.expect_data(new, None)
@@ -260,17 +262,17 @@ def new_ids_near_the_deadline(shop: Shop) -> None:
     shop.expect_data(bob, None)
 
 
-def id_in_use_stops_sharing(shop: Shop) -> None:
-    """In the end, a load of the id in use reads one key. Its logout still ends an id that the browser has dropped."""
+def two_browsers_share_a_login(shop: Shop) -> None:
+    """Two browsers keep using different ids of one login. Much later, the logout of one still ends the other."""
     first = shop.near.log_in(b"ada")
-    dropped, used = shop.near.log_in(b"ada, dropped", first), shop.near.log_in(b"ada, used", first)
-    shop.world.skip(2 * SHARED_MS * MS)
+    own = shop.near.log_in(b"ada, at home", first)
+    other = shop.near.log_in(b"ada, elsewhere", first)
+    shop.world.skip(LONG_MS * MS)
     shop.wait(5)
-    shop.near.load(used)
-    stored = shop.far.load(used)._save
-    shop.expect(stored is not None and not stored.shared, "the session reads no other key")
-    shop.far.log_out(shop.far.load(used))
-    shop.expect_data(dropped, None)
+    for session in (own, other):
+        shop.expect(shop.near.load(session).state is State.LIVE, "both ids are in use")
+    shop.far.log_out(shop.far.load(own))
+    shop.expect_data(other, None)
 
 
 def guest_leaves_during_a_partition(shop: Shop) -> None:

@@ -14,7 +14,7 @@ from dynafast.client.calls import Call, Defaults
 from dynafast.errors import DynafastError
 from dynafast.sessions.ids import original_id
 from dynafast.sessions.records import Steps
-from dynafast.sessions.rules import SHARED_MS, Rules, Session, State
+from dynafast.sessions.rules import Rules, Session, State
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.markers import check_marker
@@ -41,7 +41,7 @@ class Visitor:
         ended: those for which it was acknowledged.
         logins: for each id that a login has made, the first id of that login.
         leaving: the logins for which a logout has begun, or a new login while an outage was hiding them.
-        left: the logins whose logout was acknowledged, each with its ids that were then old enough to miss that.
+        left: the logins whose logout was acknowledged.
         copies: for each id that a repeated login has made, the old one. That lasts until the new one is used.
         deadlines_ms: until when a page could renew the session of each saved id.
     """
@@ -54,7 +54,7 @@ class Visitor:
     ended: set[str | None] = field(default_factory=set)
     logins: dict[str | None, str | None] = field(default_factory=dict)
     leaving: set[str | None] = field(default_factory=set)
-    left: dict[str | None, set[str | None]] = field(default_factory=dict)
+    left: set[str | None] = field(default_factory=set)
     copies: dict[str | None, str | None] = field(default_factory=dict)
     deadlines_ms: dict[str | None, int] = field(default_factory=dict)
 
@@ -73,8 +73,7 @@ class Visitor:
 
     def must_be_over(self, id: str) -> bool:
         """Whether an id must name no session. A logout ends all ids of its login, also those that are made later."""
-        login = self.logins.get(id)
-        return id in self.ended or (login in self.left and id not in self.left[login])
+        return id in self.ended or self.logins.get(id) in self.left
 
     def must_keep(self, id: str) -> bool:
         """Whether an id must still name a session. That of a stand-in need not, since it yields to its original."""
@@ -123,10 +122,6 @@ class Visitors:
                     raise ViolationError("session-kept", f"the session {id} has {session.data!r}")
             server.stop()
 
-    def _old_ids(self, visitor: Visitor) -> set[str | None]:
-        """Return the ids that may have stopped reading their login's marker, after skipped hours or a clock leap."""
-        return {id for id, ns in visitor.saved.items() if excuses.for_expired_session(self._sim, ns, SHARED_MS)}
-
     def _browse(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
         while self._sim.may_continue():
             yield Sleep(rng.randrange(1, PAUSE_NS))
@@ -149,8 +144,7 @@ class Visitors:
             yield from server.calling(_running(lambda rules: rules.end(loaded)))
             visitor.ended |= visitor.logged_out_by(loaded.id)
             if loaded.state not in (State.MISSING, State.ENDED):
-                for login in visitor.logins_of(loaded):
-                    visitor.left.setdefault(login, self._old_ids(visitor))
+                visitor.left |= visitor.logins_of(loaded)
             visitor.cookie = None
             return
         if page in ("log in", "log in again"):
