@@ -4,10 +4,21 @@ A stand-in has a cookie of its own, so that an outage leaves the session's cooki
 again with the right expiry, which depends on the session that is hidden.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from dynafast.sessions.ids import original_id
 from dynafast.sessions.rules import Session, State
+
+
+def is_forwarded_from_https(header: Callable[[str, str], str]) -> bool:
+    """Whether a proxy says that the browser has used HTTPS. *header* is the ``get`` of the request's headers.
+
+    The headers need no trust, since they can only make the sender's own cookie ``Secure``. Each proxy appends an
+    element, so the first one is about the browser.
+    """
+    scheme = header("x-forwarded-proto", "").partition(",")[0]
+    pairs = header("forwarded", "").partition(",")[0].replace('"', "").split(";")
+    return scheme.strip().lower() == "https" or any(pair.strip().lower() == "proto=https" for pair in pairs)
 
 
 class Cookies:

@@ -8,6 +8,7 @@ import atexit
 import re
 import secrets
 from contextlib import suppress
+from datetime import datetime, timedelta
 from functools import cache
 from importlib import import_module
 from pickle import PickleError
@@ -23,6 +24,7 @@ from django.core.handlers.asgi import ASGIRequest
 from django.core.handlers.wsgi import WSGIRequest
 from django.core.signals import request_started, setting_changed
 
+from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, TooLargeError, UnavailableError
 from dynafast.sessions.identity import LOGOUT_PATH
@@ -34,6 +36,7 @@ from dynafast.sessions.values import log_undecodable, logger
 # Django signs each session with the site's secret key, so sites that share this prefix do not accept each other's.
 PREFIX = "web-session/"
 _USER = "_auth_user_id"  # where django.contrib.auth keeps the login
+_DAY_S = 86_400
 _GONE = (State.MISSING, State.ENDED)
 # What a backend raises for a value that it cannot decode or unpickle. An outage raises none of these.
 _BAD_VALUE = (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, ImportError, EOFError, PickleError)
@@ -75,6 +78,8 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         self._ended_key: str | None = None  # the browser's key, if another request had ended its session
         self._logged_in = False  # the request has called ``login``, and has not read the key since
         self._before: Session | None = None  # as it was before the request's first save; empty once the key is new
+        # By their keys, the sessions that were found in the previous backend, but could not be moved.
+        self._unmoved: dict[str | None, SessionBase] = {}
 
     @property
     def session_key(self) -> str | None:
@@ -95,6 +100,32 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         """Set a value, as ``alogin`` does."""
         await super().aset(key, value)
         self._logged_in |= key == _USER
+
+    def set_expiry(self, value: float | datetime | timedelta | None) -> None:
+        """Do as Django does. Raises `ImproperlyConfigured` if the default lifetime would end the session earlier."""
+        self._check_expiry(value)
+        super().set_expiry(value)
+
+    async def aset_expiry(self, value: float | datetime | timedelta | None) -> None:
+        """See `set_expiry`."""
+        self._check_expiry(value)
+        await super().aset_expiry(value)
+
+    def _check_expiry(self, value: float | datetime | timedelta | None) -> None:
+        """Refuse an expiry beyond a lifetime that the site has not chosen.
+
+        One session cannot get a longer lifetime: a logout that cannot find it would not know how long to mark it.
+        """
+        if not value or getattr(settings, "DYNAFAST_SESSION_LIFETIME", None) is not None:
+            return
+        age_s = as_seconds(value) if isinstance(value, timedelta) else self.get_expiry_age(expiry=value)
+        usual_s = self.get_session_cookie_age()
+        lifetime_s = as_seconds(lifetime_for(usual_s, None))
+        if age_s > max(lifetime_s, usual_s):
+            raise ImproperlyConfigured(
+                f"set_expiry() asks for more than the {lifetime_s / _DAY_S:g} days after which every session ends: "
+                "set DYNAFAST_SESSION_LIFETIME to the longest time that a session may last, in seconds"
+            )
 
     def load(self) -> dict[str, Any]:
         """Return the session's data. Drop the key, and so the cookie, only if the session is certainly gone."""
@@ -121,7 +152,7 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         This store's own session is taken to exist then, because views ask that before they `create` one in its place.
         """
         state = self._find(session_key).state
-        if state is State.UNKNOWN and session_key != self._session_key:
+        if state is State.UNKNOWN and session_key != self._session_key and session_key not in self._unmoved:
             raise UnavailableError("cannot tell whether the session exists: try again when all nodes are in contact")
         return state in (State.LIVE, State.UNKNOWN)
 
@@ -213,7 +244,7 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         stored = self._to_end(session_key)
         is_flush = self._cleared and session_key == own_key  # Django's logout calls `clear`, and then this
         # A site that allows one session for each user deletes the old key after a login. That is no logout.
-        ended = self._sessions().end(stored, successors=is_flush)
+        ended = self._end(stored, successors=is_flush)
         if session_key == own_key:
             self._stored = ended
         if is_flush:
@@ -251,6 +282,13 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
             return self._loaded(session_key)
         return Session(session_key, State.UNKNOWN)
 
+    def _end(self, session: Session, *, successors: bool = True) -> Session:
+        """End a session, also in the previous backend if it has had to stay there."""
+        ended = self._sessions().end(session, successors=successors)
+        if session.id in self._unmoved:
+            self._unmoved.pop(session.id).delete(session.id)
+        return ended
+
     def _find(self, session_key: str | None) -> Session:
         """Load a session from the cluster, or else move it there from the site's previous backend."""
         found = self._sessions().load(session_key)
@@ -272,26 +310,33 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
             return None
         except _BAD_VALUE as error:
             previous.exists(self._get_new_session_key())  # raises if the fault is the backend's, not this session's
-            _log_unmoved(error)
-            return None
-        moved = self._create_copy(key, values, age)
-        previous.delete(key)
-        return moved
-
-    def _create_copy(self, key: str, values: dict[str, Any], age: float) -> Session | None:
-        """Store all values or none. One that was left out might have said that a second factor is still due."""
+            return self._leave_behind(previous, key, error)
+        # Store all values or none. One that was left out might have said that a second factor is still due.
         try:
             data = self.encode(values).encode()
         except Exception as error:  # noqa: BLE001 - the application's serializer can raise anything
-            _log_unmoved(error)
-            return None
+            return self._leave_behind(previous, key, error)
         try:
-            return self._sessions().create(data, age, id=key)
+            moved = self._sessions().create(data, age, id=key)
         except TooLargeError as error:
-            _log_unmoved(error)
+            return self._leave_behind(previous, key, error)
         except SessionEndedError:
-            pass
-        return None
+            moved = None
+        previous.delete(key)
+        return moved
+
+    def _leave_behind(self, previous: SessionBase, key: str, error: Exception) -> Session:
+        """Treat a session that cannot be moved as one that an outage hides, since the site may remove the cause.
+
+        So the visitor keeps the cookie, and a login or a logout leaves a lasting marker.
+        """
+        logger.warning(
+            "a session of the previous backend cannot be moved (%s), and looks empty until it can: check that "
+            "SESSION_SERIALIZER can encode all that the site stores",
+            type(error).__name__,
+        )
+        self._unmoved[key] = previous
+        return Session(key, State.UNKNOWN)
 
     def _get_new_session_key(self) -> str:
         """Return a key that is too random to be taken. Django would ask `exists`, which can fail in an outage."""
@@ -330,7 +375,7 @@ def _end_hidden_session(*, environ: Any = None, scope: Any = None, **_signal: ob
     cookie = request.COOKIES.get(settings.SESSION_COOKIE_NAME)
     store = import_module(settings.SESSION_ENGINE).SessionStore(cookie)
     if isinstance(store, SessionStore) and (found := store._to_end(cookie))._may_hide_a_login:
-        store._sessions().end(found)
+        store._end(found)
 
 
 request_started.connect(_end_hidden_session)
@@ -343,14 +388,6 @@ def _time_left(previous: SessionBase) -> float:
         for expiry in rows.values_list("expire_date", flat=True):
             return float(previous.get_expiry_age(expiry=expiry))
     return float(previous.get_expiry_age())
-
-
-def _log_unmoved(error: Exception) -> None:
-    logger.warning(
-        "a session of the previous backend cannot be moved (%s), and is treated as empty: check that "
-        "SESSION_SERIALIZER can encode all that the site stores",
-        type(error).__name__,
-    )
 
 
 def _previous_store(engine: str, session_key: str) -> SessionBase:

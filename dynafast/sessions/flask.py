@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -12,7 +13,7 @@ from flask import sessions as flask_sessions
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, DynafastError
 from dynafast.sessions.caching import is_cacheable
-from dynafast.sessions.cookies import Cookies
+from dynafast.sessions.cookies import Cookies, is_forwarded_from_https
 from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
 from dynafast.sessions.mapping import Serializer, SessionDict, UnreadableSession
 from dynafast.sessions.rules import SessionEndedError, State
@@ -120,6 +121,19 @@ def _follow_flask_login() -> None:
 _follow_flask_login()
 
 
+def _is_https() -> bool:
+    """Whether the browser has sent the current request over HTTPS, perhaps to a proxy."""
+    if not flask.has_request_context():
+        return False
+    return flask.request.is_secure or is_forwarded_from_https(flask.request.headers.get)
+
+
+def _store_late_logout(session: _Session, sessions: Sessions) -> None:
+    """End a session if a streamed response has logged it out, which happens after Flask has saved it."""
+    if logout := session.late_logout():
+        logout(sessions)
+
+
 def _in_socket_event() -> bool:
     """Whether Flask-SocketIO is handling an event. It discards the response, with its cookies."""
     return flask.has_request_context() and hasattr(flask.request, "sid") and hasattr(flask.request, "namespace")
@@ -161,7 +175,7 @@ class SessionInterface(flask_sessions.SessionInterface):
         """See *https_only*. ``SESSION_COOKIE_SECURE`` cannot turn the flag off, since it is false by default."""
         if self._https_only is not None:
             return self._https_only
-        return super().get_cookie_secure(app) or (flask.has_request_context() and flask.request.is_secure)
+        return super().get_cookie_secure(app) or _is_https()
 
     def open_session(self, app: Flask, request: Request) -> flask_sessions.SessionMixin:
         """Load the session that the request's cookie names."""
@@ -191,6 +205,8 @@ class SessionInterface(flask_sessions.SessionInterface):
             response.vary.add("Cookie")
         if not isinstance(session, _Session):
             return
+        if response.is_streamed:
+            response.call_on_close(partial(_store_late_logout, session, self._sessions(app)))
         used = session.used or session.modified  # first, since the next line reads the session
         renew = self.should_set_cookie(app, session)
         method = flask.request.method if flask.has_request_context() else "GET"
@@ -215,6 +231,8 @@ class SessionInterface(flask_sessions.SessionInterface):
                 response.delete_cookie(name, **attributes)
             else:
                 response.set_cookie(name, id, expires=self.get_expiration_time(app, session), **attributes)
+        if saved is not None and response.is_streamed:
+            session.mark_saved(saved)
 
     def _sessions(self, app: Flask) -> Sessions:
         lifetime = lifetime_for(app.permanent_session_lifetime, self._lifetime)

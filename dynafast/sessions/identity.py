@@ -10,7 +10,11 @@ Path = tuple[str, ...]
 
 # A logout view that first checks for a login does nothing while an outage hides the session. Only its path tells such a
 # request from any other that needs a login, so the adapters end a hidden session if the path has a match.
-LOGOUT_PATH = r"(?i)/(log|sign)[-_]?(out|off)(/|$)"
+# A false match logs a visitor out in an outage. So of file names, only those of pages match, and not `logout.svg`.
+_WORD_BEFORE = r"[a-z]+[-_]|(?-i:[a-z]+(?=[A-Z]))"
+_WORDS_AFTER = r"[-_][\w-]*|(?-i:[A-Z][a-z]\w*)"
+_PAGE_EXTENSION = r"\.(html?|php|aspx?|jsp|do|action|json)"
+LOGOUT_PATH = rf"(?i)/({_WORD_BEFORE})?(log|sign)[-_]?(out|off)({_WORDS_AFTER})?({_PAGE_EXTENSION})?(/|$)"
 
 
 def checked_keys(login_keys: Collection[LoginKey] | None) -> tuple[Path, ...]:

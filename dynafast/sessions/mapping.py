@@ -6,7 +6,7 @@ from typing import Any, NoReturn, Protocol
 
 from dynafast.errors import DynafastError
 from dynafast.sessions.identity import Path, logins
-from dynafast.sessions.rules import Session
+from dynafast.sessions.rules import Session, State
 from dynafast.sessions.store import BaseSessions, Seconds
 from dynafast.sessions.values import log_undecodable
 
@@ -61,6 +61,7 @@ class SessionDict(dict[str, Any]):
         self._serializer, self._login_keys = serializer, login_keys
         self._repeated_login = self._logged_out = self._regenerate = self._undecodable = False
         self._popped: set[str] = set()
+        self._stored_values: dict[str, Any] | None = None
         super().__init__(self._as_loaded())
 
     def clear(self) -> None:
@@ -127,6 +128,26 @@ class SessionDict(dict[str, Any]):
         if before and (stored := loaded.data) is not None and (renew or cookie_is_outdated) and not cacheable:
             return lambda sessions: sessions.save(loaded, stored, ttl, renewal=True, anonymous=anonymous)
         return None
+
+    def mark_saved(self, saved: Session) -> None:
+        """Continue from the result of a write, so that `late_logout` sees only what the request does afterwards."""
+        self._loaded = saved
+        self._logged_out = self._undecodable = False
+        self._popped.clear()
+        self._stored_values = None
+
+    def late_logout(self) -> Operation | None:
+        """Return the call that stores a logout when no cookie can be sent any more, or None if there is no logout.
+
+        Without a cookie, what the session still holds cannot move to a new id, and so ends with it.
+        """
+        loaded = self._loaded
+        if not self.used or loaded.id is None or loaded.state is State.ENDED:
+            return None
+        # A stream asks before each of its messages, so the session is decoded only once.
+        if self._stored_values is None:
+            self._stored_values = self._as_loaded()
+        return (lambda sessions: sessions.end(loaded)) if self._is_logout(self._stored_values, self) else None
 
     def _is_logout(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
         if self._logged_out or (self._may_hide_a_login() and any(path[0] in self._popped for path in self._login_keys)):

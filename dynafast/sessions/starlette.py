@@ -7,7 +7,7 @@ from datetime import timedelta
 from typing import Any, Literal, cast
 
 import anyio.to_thread
-from starlette.datastructures import MutableHeaders
+from starlette.datastructures import Headers, MutableHeaders
 from starlette.requests import HTTPConnection
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -16,7 +16,7 @@ from dynafast.client.aio import AsyncClient
 from dynafast.client.blocking import Client
 from dynafast.errors import DynafastError
 from dynafast.sessions.caching import is_cacheable
-from dynafast.sessions.cookies import Cookies
+from dynafast.sessions.cookies import Cookies, is_forwarded_from_https
 from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
 from dynafast.sessions.mapping import Operation, SessionDict, UnreadableSession
 from dynafast.sessions.rules import Session, SessionEndedError
@@ -26,8 +26,15 @@ MAX_AGE = timedelta(days=14)
 RENEW_AFTER = 0.01  # the share of its TTL after which a request renews a session that it has not changed
 
 
+def _is_https(scope: Scope) -> bool:
+    """Whether the browser has sent a request over HTTPS, perhaps to a proxy."""
+    return scope.get("scheme") == "https" or is_forwarded_from_https(Headers(scope=scope).get)
+
+
 class SessionMiddleware:
-    """Provides ``request.session``, as Starlette's middleware of this name does. WebSockets can only read it.
+    """Provides ``request.session``, as Starlette's middleware of this name does.
+
+    In a WebSocket, and once a response has begun, only a logout is stored.
 
     Args:
         app: the application.
@@ -86,23 +93,48 @@ class SessionMiddleware:
                 session = scope["session"] = SessionDict(cookies.id, loaded, json, self._login_keys)
                 if self._logout_path.search(scope["path"]) and session._may_hide_a_login():
                     session.mark_logged_out()
-                send = self._saving(send, scope, session, cookies)
+                await self._serve(scope, receive, send, session, cookies)
+                return
         await self.app(scope, receive, send)
 
-    def _saving(self, send: Send, scope: Scope, session: SessionDict, cookies: Cookies) -> Send:
+    async def _serve(self, scope: Scope, receive: Receive, send: Send, session: SessionDict, cookies: Cookies) -> None:
+        """Run the application. Once no cookie can be sent, store a logout before the next message, or at the end."""
+        is_late = scope["type"] == "websocket"
+
+        async def store_late_logout() -> None:
+            if is_late and (logout := session.late_logout()):
+                # A visitor who logs out often disconnects, and that may cancel the application.
+                with anyio.CancelScope(shield=True):
+                    session.mark_saved(await self._run(logout))
+
+        async def save_and_receive() -> Message:
+            await store_late_logout()
+            return await receive()
+
         async def save_and_send(message: Message) -> None:
+            nonlocal is_late
+            await store_late_logout()
             if message["type"] == "http.response.start":
-                message.setdefault("headers", [])
-                headers, used = MutableHeaders(scope=message), session.used or session.modified
-                cacheable = is_cacheable(scope["method"], headers.items(), personal=used)
-                changes = await self._save(session, cookies, used=used, cacheable=cacheable)
-                for name, id in changes.items():
-                    headers.append("Set-Cookie", self._cookie(name, id, scope.get("scheme")))
-                if used or changes:
-                    headers.add_vary_header("Cookie")
+                await self._begin_response(message, scope, session, cookies)
+                is_late = True
             await send(message)
 
-        return save_and_send
+        try:
+            await self.app(scope, save_and_receive, save_and_send)
+        finally:
+            await store_late_logout()
+
+    async def _begin_response(self, message: Message, scope: Scope, session: SessionDict, cookies: Cookies) -> None:
+        """Save the session, and add its headers to the response's first *message*."""
+        message.setdefault("headers", [])
+        headers = MutableHeaders(scope=message)
+        used = session.used or session.modified
+        cacheable = is_cacheable(scope["method"], headers.items(), personal=used)
+        changes = await self._save(session, cookies, used=used, cacheable=cacheable)
+        for name, id in changes.items():
+            headers.append("Set-Cookie", self._cookie(name, id, scope))
+        if used or changes:
+            headers.add_vary_header("Cookie")
 
     async def _save(
         self, session: SessionDict, cookies: Cookies, *, used: bool, cacheable: bool
@@ -114,15 +146,18 @@ class SessionMiddleware:
         write = session.pending_write(self._ttl_s, renew=renew, cacheable=cacheable)
         try:
             saved = None if write is None else await self._run(write)
-            return cookies.changes(session._loaded, saved, cacheable=cacheable)
         except DynafastError as error:
             if used and not isinstance(error, SessionEndedError):  # other pages do without their renewal
                 raise
             return {}
+        changes = cookies.changes(session._loaded, saved, cacheable=cacheable)
+        if saved is not None:
+            session.mark_saved(saved)
+        return changes
 
-    def _cookie(self, name: str, id: str | None, scheme: str | None) -> str:
+    def _cookie(self, name: str, id: str | None, scope: Scope) -> str:
         parts = [f"{name}=", "Max-Age=0"] if id is None else [f"{name}={id}", *self._max_age]
-        is_secure = scheme == "https" if self._https_only is None else self._https_only
+        is_secure = _is_https(scope) if self._https_only is None else self._https_only
         return "; ".join([*parts, *self._attributes, *(["Secure"] if is_secure else [])])
 
     async def _run(self, operation: Operation) -> Session:

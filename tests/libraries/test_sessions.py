@@ -1,6 +1,7 @@
 """`dynafast.sessions` through each framework's own request handling. The simulator has the partitions."""
 
 import asyncio
+import re
 import runpy
 import secrets
 import shlex
@@ -8,13 +9,14 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from datetime import UTC, datetime
+from contextlib import ExitStack, suppress
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from random import Random
 from unittest.mock import patch
 
+import anyio
 import flask
 import flask_login
 import flask_socketio
@@ -22,6 +24,7 @@ import pytest
 from anyio.from_thread import start_blocking_portal
 from django.core.exceptions import ImproperlyConfigured
 from django.core.handlers.asgi import ASGIHandler
+from django.core.signing import JSONSerializer
 from django.test import override_settings
 from starlette.middleware.sessions import Session as StarletteSession
 
@@ -29,6 +32,7 @@ import dynafast
 from dynafast.sessions import Session, Sessions, State, ids, starlette
 from dynafast.sessions.django import SessionStore
 from dynafast.sessions.flask import SessionInterface
+from dynafast.sessions.identity import LOGOUT_PATH
 from dynafast.testing import Cluster
 from tests.docs.typist import SKIP, Typist, examples
 from tests.libraries import sites
@@ -292,6 +296,173 @@ def test_the_cookie_is_secure_over_https_unless_the_site_says_otherwise(client, 
             request = sites.request_for(lambda session: session.update(user="ada"))
             request.url = request.url.copy_with(scheme=scheme)
             assert ("Secure" in sites.Browser(site).send(request).headers["Set-Cookie"]) == (scheme in secure)
+
+
+@pytest.mark.parametrize(
+    ("header", "value", "is_secure"),
+    [
+        ("X-Forwarded-Proto", "https", True),
+        ("X-Forwarded-Proto", "HTTPS , http", True),
+        ("X-Forwarded-Proto", "http", False),
+        ("X-Forwarded-Proto", "http, https", False),
+        ("Forwarded", "for=192.0.2.1;proto=https;by=proxy", True),
+        ("Forwarded", 'Proto="https", proto=http', True),
+        ("Forwarded", "proto=http;host=https, proto=https", False),
+    ],
+)
+def test_the_cookie_is_secure_if_the_browser_has_reached_a_proxy_over_https(client, header, value, is_secure):
+    with start_blocking_portal() as portal:
+        for https_only in (None, False):
+            for site in (
+                sites.wsgi_site(sites.flask_app(client, https_only=https_only)),
+                sites.asgi_site(sites.fastapi_app(client, https_only=https_only), portal),
+            ):
+                request = sites.request_for(lambda session: session.update(user="ada"), headers={header: value})
+                cookie = sites.Browser(site).send(request).headers["Set-Cookie"]
+                assert ("Secure" in cookie) == (is_secure and https_only is None)
+
+
+def run_asgi(client, app, kind, cookie, send):
+    """Run an application behind the middleware, for a connection of the given kind."""
+
+    async def receive():
+        await send({"type": "waiting"})
+
+    scope = {"type": kind, "method": "GET", "path": "/", "headers": [(b"cookie", f"session={cookie}".encode())]}
+    return starlette.SessionMiddleware(app, client, **sites.OPTIONS)(scope, receive, send)
+
+
+OPENINGS = {"websocket": {"type": "websocket.accept"}, "http": {"type": "http.response.start", "status": 200}}
+LATE_CHANGES = [
+    (lambda session: session.clear(), None),
+    (lambda session: session.pop("user"), None),
+    (lambda session: session.update(user=None), None),
+    (lambda session: session.pop("cart"), "ada"),
+    (lambda session: session.update(scratch=object()), "ada"),
+]
+
+
+@pytest.mark.parametrize("kind", OPENINGS)
+@pytest.mark.parametrize("then", ["send", "receive", "return", "raise", "cancel"])
+def test_a_logout_in_a_websocket_or_after_the_response_has_begun_holds(client, kind, then):
+    site = sites.wsgi_site(sites.flask_app(client))
+
+    async def users_seen_after(change):
+        cookie = site.store(None, user="ada", cart=1).cookie
+        users = []
+
+        async def look(_message):
+            users.append(site.visit(cookie).shown)
+
+        async def app(scope, receive, send):
+            await send(dict(OPENINGS[kind]))
+            change(scope["session"])
+            match then:
+                case "send":
+                    await send({"type": "more"})
+                case "receive":
+                    await receive()
+                case "raise":
+                    raise ConnectionError
+                case "cancel":
+                    connection.cancel()
+                    await anyio.sleep_forever()
+
+        with anyio.CancelScope() as connection, suppress(ConnectionError):
+            await run_asgi(client, app, kind, cookie, look)
+        await look(None)
+        return users[:2]
+
+    for change, user in LATE_CHANGES:
+        assert anyio.run(users_seen_after, change) == ["ada", user]
+
+
+@pytest.mark.parametrize("logs_out", [False, True])
+def test_a_late_logout_concerns_the_session_that_the_response_has_begun(client, logs_out):
+    site = sites.wsgi_site(sites.flask_app(client))
+    sent = []
+
+    async def send(message):
+        sent.append(message)
+
+    async def app(scope, _receive, send):
+        scope["session"].clear()
+        scope["session"]["user"] = "bob"
+        await send(dict(OPENINGS["http"]))
+        if logs_out:
+            scope["session"].clear()
+
+    anyio.run(run_asgi, client, app, "http", site.log_in("ada"), send)
+    cookie = re.match(r"session=(\w+)", dict(sent[0]["headers"])[b"set-cookie"].decode())[1]
+    assert site.visit(cookie).shown == (None if logs_out else "bob")
+
+
+def test_a_websocket_confirms_no_logout_that_has_failed(client):
+    site = sites.wsgi_site(sites.flask_app(client))
+    cookie = site.log_in("ada")
+
+    async def app(scope, _receive, send):
+        scope["session"].clear()
+        with (
+            patch.object(Sessions, "end", side_effect=dynafast.UnavailableError("down")),
+            pytest.raises(dynafast.UnavailableError),
+        ):
+            await send({"type": "websocket.send", "text": "logged out"})
+
+    anyio.run(run_asgi, client, app, "websocket", cookie, pytest.fail)
+    assert site.visit(cookie).shown is None
+
+
+@pytest.mark.parametrize("logs_in", [False, True])
+def test_a_logout_in_a_streamed_response_of_flask_holds(client, logs_in):
+    app = sites.flask_app(client)
+    site = sites.wsgi_site(app)
+
+    @app.get("/stream/<int:number>")
+    def stream(number):
+        def body():
+            yield "begun"
+            LATE_CHANGES[number][0](flask.session)
+
+        if logs_in:
+            flask.session.clear()
+            flask.session.update(user="ada", cart=2)
+        return flask.stream_with_context(body())
+
+    for number, (_, user) in enumerate(LATE_CHANGES):
+        browser = app.test_client()
+        browser.set_cookie("session", site.store(None, user="ada", cart=1).cookie)
+        assert browser.get(f"/stream/{number}", buffered=True).text == "begun"
+        assert site.visit(browser.get_cookie("session").value).shown == user
+
+
+def test_the_usual_paths_of_a_logout_match_but_not_its_icon():
+    logouts = "logout a/Sign-Out/ logout.html logoff.php logout-all-devices logout_user logoutUser user_logout doLogout"
+    others = "blog-outline catalog-off signoffice img/logout.svg logout-icon.png logout.min.js help/how-to-log-out"
+    paths = f"{logouts} {others}".split()
+    assert [path for path in paths if re.search(LOGOUT_PATH, f"/{path}")] == logouts.split()
+
+
+@pytest.mark.parametrize("in_async_view", [False, True])
+def test_django_refuses_an_expiry_that_the_default_lifetime_would_cut(cluster, in_async_view):
+    def set_expiry(value):
+        session = SessionStore()
+        if in_async_view:
+            asyncio.run(session.aset_expiry(value))
+        else:
+            session.set_expiry(value)
+        return session.get_expiry_age() / DAY_S
+
+    year = timedelta(days=365)
+    with sites.django_settings(addresses=cluster.addresses):
+        for value in (90 * DAY_S + 1, year, datetime.now(UTC) + year):
+            with pytest.raises(ImproperlyConfigured, match=r"90 days.*DYNAFAST_SESSION_LIFETIME"):
+                set_expiry(value)
+        for value, days in [(None, 14), (0, 14), (90 * DAY_S, 90), (timedelta(days=90), 90)]:
+            assert set_expiry(value) == pytest.approx(days, abs=0.01)
+        for name, seconds in [("SESSION_COOKIE_AGE", 365 * DAY_S), ("DYNAFAST_SESSION_LIFETIME", DAY_S)]:
+            with override_settings(**{name: seconds}):
+                assert set_expiry(year) == pytest.approx(365, abs=0.01)
 
 
 def test_applications_do_not_accept_each_others_cookies(cluster, client):
@@ -784,6 +955,29 @@ def test_nothing_in_the_previous_backend_fails_a_page(cluster, tmp_path, caplog,
         assert ("cannot be moved" in caplog.text) == (fault != "key")
         assert site.log_out(cookie).status == 200
         assert site.visit(site.log_in("bob", cookie)).shown == "bob"
+
+
+class TextSerializer(JSONSerializer):
+    def dumps(self, values):
+        return super().dumps({key: str(value) for key, value in values.items()})
+
+
+def test_a_session_that_cannot_be_moved_waits_for_a_serializer_unless_it_is_logged_out(cluster):
+    cache = "django.contrib.sessions.backends.cache"
+    with sites.django_site(addresses=cluster.addresses) as site:
+        with override_settings(SESSION_ENGINE=cache):
+            before = sites.wsgi_site(sites.WSGIHandler())
+            cookies = [before.store(None, user="ada", total=Decimal(9)).cookie for _ in range(4)]
+        waits, logs_out, opens_logout_path, logs_in = cookies
+        with override_settings(DYNAFAST_SESSION_PREVIOUS_ENGINE=cache):
+            assert {site.visit(cookie)[:3] for cookie in cookies} == {(200, None, None)}
+            assert SessionStore().exists(waits)
+            site.log_out(logs_out)
+            sites.Browser(site).send(sites.request_for(everything, "logout", cookies={"session": opens_logout_path}))
+            site.log_in("bob", logs_in)
+            assert [before.visit(cookie).shown for cookie in cookies[:3]] == ["ada", None, None]
+            with override_settings(SESSION_SERIALIZER=f"{__name__}.TextSerializer"):
+                assert [site.visit(cookie).shown for cookie in cookies] == ["ada", None, None, None]
 
 
 @pytest.mark.parametrize("error", [ConnectionError, ImportError])
