@@ -80,14 +80,22 @@ def node_warnings(members: Iterable[Member]) -> Iterator[tuple[str, str]]:
             yield f"host {host}" if len(names) == len(nodes) > 1 else ", ".join(names), warning
 
 
+def machine_of(address: str) -> str | None:
+    """Return what the addresses of one machine's nodes have in common. On loopback, nodes stand for machines: None."""
+    machine = host_of(address).lower()
+    return machine if machine and not is_loopback(machine) else None
+
+
 def shared_address_warnings(members: Iterable[Member]) -> Iterator[str]:
     """Yield a warning for each address at which several hosts respond. Test clusters do that on loopback."""
     hosts: dict[str, set[str]] = {}
     for member in members:
-        if member["alive"]:  # the address of a dead machine may have passed to another one
-            hosts.setdefault(host_of(member["address"]).lower(), set()).add(member["host"])
+        machine = machine_of(member["address"])
+        # The address of a dead machine may have passed to another one.
+        if member["alive"] and machine is not None:
+            hosts.setdefault(machine, set()).add(member["host"])
     for address, sharing in sorted(hosts.items()):
-        if len(sharing) > 1 and address and not is_loopback(address):
+        if len(sharing) > 1:
             yield (
                 f"hosts {', '.join(sorted(sharing))} share the address {address}. "
                 "If they are one machine, it can acknowledge writes alone: restart its nodes with the same --host"

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from dynafast._ext.codec import frame
+from dynafast._ext.codec import FrameReader, frame
 from dynafast.address import Address
 from dynafast.config import load
 from dynafast.core.cluster.compatibility import own_release
@@ -25,15 +25,20 @@ def refuses(code: str, message: str = "pretended") -> list[object]:
     return [int(Op.ERROR), 1, code, message, {}]
 
 
-def enter(*answers: list[object], store: MemoryStore | None = None, **flags: str) -> Start:
-    """Let a node start with seeds that answer so, in this order; *store*: what it has already."""
+def enter(*answers: list[object], store: MemoryStore | None = None, joins: list | None = None, **flags: str) -> Start:
+    """Let a node start with seeds that answer so, in this order; *store*: what it has already.
+
+    The JOIN requests that the seeds get are added to *joins*.
+    """
 
     async def answer(message: list[object], stream: trio.SocketStream) -> None:
         async with stream:
             await stream.receive_some()
             if message[0] != Op.HELLO:
                 await stream.send_all(frame([int(Op.HELLO), 0, HELLO]))
-                await stream.receive_some()
+                requests = FrameReader().feed(bytes(await stream.receive_some()))
+                if joins is not None:
+                    joins.extend(request[2] for request in requests)
             await stream.send_all(frame(message))
             assert await stream.receive_some() == b"", "the node has sent more"
 
@@ -45,6 +50,8 @@ def enter(*answers: list[object], store: MemoryStore | None = None, **flags: str
                 listeners = await nursery.start(partial(trio.serve_tcp, handler, 0, host="127.0.0.1"))
                 seeds.append(f"127.0.0.1:{listeners[0].socket.getsockname()[1]}")
             settings = load({"data": "unused", "join": seeds, **flags}, environ={})
+            if "workers" in flags:
+                settings = settings.for_worker(0, name="new", host=settings.node.host or "new")
             start = await begin(settings, store or MemoryStore(), name="new", address=Address("127.0.0.1", 1))
             nursery.cancel_scope.cancel()
         return start
@@ -64,6 +71,13 @@ def test_a_seed_that_refuses_for_a_reason_of_its_own_is_not_the_last_to_be_asked
 def test_a_seed_of_an_earlier_release_or_format_is_sent_no_join(told, remedy):
     with pytest.raises(RefusedError, match=f"node seed runs .*{remedy}"):
         enter([int(Op.HELLO), 0, HELLO | told], LETS_IN)
+
+
+@pytest.mark.parametrize("flags", [{}, {"host": "new"}, {"workers": "2"}, {"workers": "2", "host": "new"}])
+def test_a_seed_is_told_the_address_and_whether_the_user_has_chosen_the_host(flags):
+    joins = []
+    enter(LETS_IN, joins=joins, **flags)
+    assert [(join["address"], join["has_host"]) for join in joins] == [("127.0.0.1:1", "host" in flags)]
 
 
 def test_a_refusal_that_every_seed_would_give_is_raised_at_once() -> None:
