@@ -26,7 +26,7 @@ PURE = [
     "wording",
 ]
 # Basic modules too, but not for the core.
-SYSTEM = ["children", "files", "keepalive", "log_queue", "monotonic", "terminal"]
+SYSTEM = ["children", "files", "keepalive", "log_queue", "monotonic", "mounts", "terminal"]
 # These use a store.
 REPLICA = [
     "outcomes",

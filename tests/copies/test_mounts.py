@@ -4,24 +4,15 @@ import shutil
 
 import pytest
 
-from dynafast.copies.backups import mounts
+from dynafast import mounts
 from dynafast.copies.backups.locations import backups_at
 from dynafast.errors import BackupError
+from tests.volumes import list_in, mount_point
 
 
 @pytest.fixture
 def volume(tmp_path, monkeypatch):
-    """A directory that is a mount point while `mount` has listed it."""
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setattr(mounts, "CONFIGURED", tmp_path / "fstab")
-    monkeypatch.setattr(mounts, "MOUNTED", tmp_path / "mounts")
-    (path := tmp_path.resolve() / "the nas").mkdir()
-    return path
-
-
-def list_in(table, volume):
-    escaped = str(volume).replace(" ", "\\040")
-    table.write_text(f"# volumes\n\nnas:/backups {escaped} nfs defaults 0 0\n")
+    return mount_point(tmp_path, monkeypatch)
 
 
 def begin(directory):

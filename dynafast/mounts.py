@@ -1,4 +1,4 @@
-"""Tells an empty mount point from a new directory, so that no backup lands on the disk beneath a volume that is away.
+"""Tells an empty mount point from a new directory, so that no data lands on the disk beneath a volume that is away.
 
 A directory is a mount point if ``/etc/fstab`` says so, or if an earlier run of this user has found a volume there.
 """
@@ -37,7 +37,7 @@ def remember_mounts(directory: Path) -> None:
 
 
 def _seen_table() -> Path:
-    return Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "dynafast", "backup-mounts")
+    return Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "dynafast", "mounts")
 
 
 def _ancestry(directory: Path) -> set[Path]:
