@@ -682,16 +682,15 @@ class Client(Lifecycle):
         """
         return self._run(lambda call: call.cancel_leave(name))
 
-    def remove(self, name: str, *, accept_loss: bool = False, failover: bool = False) -> dict[str, Any]:
+    def remove(self, name: str, *, accept_loss: bool = False) -> dict[str, Any]:
         """Remove the dead member *name* from the cluster permanently. Other nodes take over what it served.
 
         With *accept_loss*, remove it even if no copy of some partitions is left. The result lists them under "lost".
 
-        *failover* includes that, and also removes the last voters of a primary region. Atomic keys then continue from
-        the copies in another region, which lack the changes within its lag. If you have DynamoDB tables, use
-        ``dynafast remove --failover``, which also repairs their indexes.
+        The last voters of a primary region are refused even then. ``dynafast remove --failover`` removes them, and
+        repairs the indexes of DynamoDB tables.
         """
-        return self._run(lambda call: call.remove(name, accept_loss=accept_loss, failover=failover))
+        return self._run(lambda call: call.remove(name, accept_loss=accept_loss))
 
     def weight(self, name: str, weight: int) -> dict[str, Any]:
         """Set the weight of the member *name*, 1 to 10000: its share of the data, relative to the other members."""

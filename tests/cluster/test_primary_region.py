@@ -3,6 +3,7 @@
 import json
 
 import boto3
+import pytest
 
 from dynafast.testing import Cluster
 from tests.cluster.command import run, said
@@ -91,6 +92,8 @@ def fail_over(cluster):
     status, text = said(run(cluster, "remove", "n1", "--failover", "--wait"))
     assert (status, "Continue with: dynafast remove n2 --failover" in text) == (0, True)
     assert "would-fail-over" in said(run(cluster, "remove", "n2", "--accept-loss"))[1]
+    with cluster.client(side=cluster.nodes) as client, pytest.raises(TypeError, match="failover"):
+        client.remove("n2", failover=True)
     status, text = said(run(cluster, "remove", "n2", "--failover"))
     assert (status, "atomic keys vote in region us" in text) == (0, True)
     assert "Region us has a lag of" in text

@@ -34,9 +34,11 @@ class MemberCalls(ScanCalls):
         return (yield from self._change_named(Op.STAY, check_name(name)))
 
     def remove(self, name: str, *, accept_loss: bool = False, failover: bool = False) -> _Change:
-        """Remove a dead node or host from the cluster permanently."""
+        """Remove a dead node or host from the cluster permanently.
+
+        *failover* is only one step of `dynafast.copies.failover.fail_over`, which also repairs the DynamoDB tables.
+        """
         _check_flag("accept_loss", accept_loss)
-        _check_flag("failover", failover)
         if failover:
             return (yield from self._change_named(Op.FAILOVER, check_name(name)))
         return (yield from self._change_named(Op.REMOVE, check_name(name), accept_loss))
