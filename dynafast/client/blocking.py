@@ -217,7 +217,7 @@ class Client(Lifecycle):
 
         Return None if no value was found. The options are those of `put`. Without a context the key is read
         first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it
-        also takes what was written in between, or earlier on the other side of a partition. It is therefore written
+        also takes what was written in between, or earlier on the other side of a split. It is therefore written
         even if it returns None.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
@@ -271,7 +271,7 @@ class Client(Lifecycle):
     ) -> PutResult | None:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return None if the key has no value.
 
-        Only the expiry changes, so a touch never undoes a write or a delete, even beyond a partition. Siblings stay
+        Only the expiry changes, so a touch never undoes a write or a delete, even beyond a split. Siblings stay
         siblings, and each gets the new expiry. The options and errors are those of `update`.
         """
         return self._run(

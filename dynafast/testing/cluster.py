@@ -264,7 +264,7 @@ class Cluster:
         return None
 
     def make_keys(self) -> None:
-        """Make the keys of a cluster that has none. Nodes use them once they start with the options of `keys_of`."""
+        """Give a cluster without TLS a CA. Nodes use TLS once they start with the options of `keys_of`."""
         from dynafast.access import Level  # here: most tests need no keys
         from dynafast.security.authority import Authority
 
@@ -273,7 +273,7 @@ class Cluster:
         self._keys = True
 
     def keys_of(self, name: str) -> tuple[str, str]:
-        """Return the arguments of ``dynafast serve`` that give the node *name* new keys."""
+        """Return the arguments of ``dynafast serve`` that give the node *name* a new certificate."""
         return "--certs", str(self.authority.node(name))
 
     def add_node(self, *options: str, replace: str | None = None) -> Node:

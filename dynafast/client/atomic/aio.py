@@ -79,8 +79,8 @@ class AsyncAtomic:
             value: at most 8 MiB.
             if_version: write only if the key has this version.
             if_absent: write only if the key has no value.
-            fence: the number that `lock` gave. If a higher one has come with an earlier change, this one is refused. A
-                key keeps its highest number permanently, even if it is deleted or expires.
+            fence: the fencing token that `lock` gave. If a higher one has come with an earlier change, this one is
+                refused. A key keeps its highest token permanently, even if it is deleted or expires.
             ttl: seconds after which the value expires; None: never.
             timeout: seconds for this call; None: the timeout of the client.
         """

@@ -1,4 +1,4 @@
-"""Counters that take writes in a partition: `Client.counter`. docs/internals/counters.md numbers their rules.
+"""Counters that take writes in a split: `Client.counter`. docs/internals/counters.md numbers their rules.
 
 Each client keeps its own running total in an ordinary item, a *lane*, so sending that total twice changes nothing.
 Readers add up the lanes, and fold old ones into one item, the *base*.

@@ -92,7 +92,7 @@ class Counter:
     ) -> int:
         """Return the count; 0 for a new counter. With *previous*, return that of the window before the present one.
 
-        This is a range read, and has the options of `Client.get`. In a partition it needs one of the key's replicas,
+        This is a range read, and has the options of `Client.get`. In a split it needs one of the key's replicas,
         and misses the increments of the other side.
         """
         if previous and not self._series.length_ms:
