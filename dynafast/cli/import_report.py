@@ -75,7 +75,7 @@ def _verb(report: ImportReport) -> str:
     """A dry run does not look up which keys and items the cluster would keep."""
     if not report.is_dry_run:
         return "written"
-    return "at most would be written" if report.protected or report.compared or report.tables else "would be written"
+    return "at most would be written" if report.protected or report.tables else "would be written"
 
 
 def _counts(counts: Counter[str]) -> dict[str, int]:

@@ -153,15 +153,15 @@ def import_(
 ) -> None:
     """Load an export, a CSV or JSON file, or a Redis server.
 
-    An import writes the keys that are missing, and replaces a value only with --as-new. So a key that was deleted
-    comes back, at the latest once its tombstone has been collected. If the cluster has other values than your rows,
-    DynamoDB's files or Redis, the command keeps them, and fails once it has written the rest.
+    An import of an export, of DynamoDB's files or of Redis writes the keys that are missing, and replaces a value only
+    with --as-new. So a key that was deleted comes back, at the latest once its tombstone has been collected. If the
+    cluster has other values than DynamoDB's files or Redis, the command fails once it has written the rest.
 
     An export changes nothing in the cluster that it comes from, unless you add --as-new. --table brings back one table
     of the DynamoDB gateway, also in its own cluster.
 
-    With --key, each value is the whole row, as JSON. A text file may be gzipped. It is checked completely first: if a
-    row is wrong or doubtful, nothing is written.
+    Your own rows replace the values of their keys. With --key, each value is the whole row, as JSON. A text file may
+    be gzipped. It is checked completely first: if a row is wrong or doubtful, nothing is written.
 
     With --table, FILE may also be the directory of DynamoDB's export to S3, the output of aws dynamodb scan, lines of
     DynamoDB JSON, batch-write requests, a NoSQL Workbench model, a Data Pipeline export, or the console's CSV.
@@ -171,8 +171,6 @@ def import_(
     fail once it has copied the rest.
     """
     doubts = Doubts(map(Doubt, accepted), warn)
-    if Doubt.DUPLICATES in doubts.accepted and not as_new:
-        raise click.UsageError("a later row can replace an earlier one only with --as-new: add that option")
     if (url := redis_url(file)) is not None:
         _refuse_file_options()
         with needing("'redis[hiredis]'"):

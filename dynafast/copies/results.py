@@ -53,14 +53,12 @@ class ImportReport:
             items of tables are not among them.
         failure: the first error that is not a table's.
         protected: whether keys of the cluster took precedence over an export.
-        compared: whether they took precedence over the user's own rows.
         is_dry_run: whether nothing was written, so that the counts say what would be.
     """
 
     counts: Counter[str] = field(default_factory=Counter)
     failure: DynafastError | None = None
     protected: bool = False
-    compared: bool = False
     tables: list[TableOutcome] = field(default_factory=list)
     is_dry_run: bool = False
 

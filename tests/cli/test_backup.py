@@ -247,7 +247,7 @@ def test_values_of_one_key_keep_their_own_ends_in_lines(
 
 def test_lines_that_have_expired_are_left_out(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:
     file = tmp_path / "old.jsonl"
-    file.write_text('{"key": "old", "value": "1", "expires": 1e9}\n{"key": "kept", "value": "2"}\n', encoding="utf-8")
+    file.write_text('{"key": "old", "value": "1", "expires": 1e9}\n{"key": "new", "value": "2"}\n', encoding="utf-8")
     done = run("import", str(file), "--at", clusters[1])
     assert done.out == b"1 key written, 1 left alone: they have expired\n"
 
@@ -265,7 +265,7 @@ def test_delimiter_and_encoding_can_be_named(clusters: tuple[str, str], run: Com
     file = tmp_path / "rows.txt"
     file.write_bytes("id:name\nzoe:Zo\nzoe:Zoë\n".encode("cp1252"))
     options = ["--key", "id", "--delimiter", ":", "--encoding", "cp1252", "--accept", "duplicates", "--json"]
-    done = run("import", str(file), *options, "--as-new", "--at", clusters[1])
+    done = run("import", str(file), *options, "--at", clusters[1])
     assert done.object["written"] == 2
     assert run("get", "zoe", "--at", clusters[1]).out.decode() == '{"id": "zoe", "name": "Zoë"}'
 
@@ -382,8 +382,7 @@ def test_the_last_of_several_lines_for_a_key_counts(clusters: tuple[str, str], r
     file = tmp_path / "rows.jsonl"
     several = '{"key": "row", "values": [{"value": "1"}, {"value": "2"}]}'
     file.write_text(f'\ufeff{several}\n{{"key": "row", "value": "last"}}\n', encoding="utf-8")
-    words = ["import", str(file), "--json", "--accept=duplicates", "--as-new", "--at", clusters[1]]
-    assert run(*words).object["written"] == 2
+    assert run("import", str(file), "--json", "--accept=duplicates", "--at", clusters[1]).object["written"] == 2
     with Client(clusters[1]) as client:
         assert client.get(b"row").values == [b"last"]
 
@@ -402,8 +401,7 @@ def test_batches_that_share_a_key_are_written_one_after_the_other(
     monkeypatch.setattr(RestoreCalls, "restore_many", watched)
     file = tmp_path / "rows.jsonl"
     file.write_text("".join(f'{{"key": "often", "value": "{number}"}}\n' for number in range(3000)))
-    words = ["import", str(file), "--json", "--accept=duplicates", "--as-new", "--at", clusters[1]]
-    assert run(*words).object["written"] == 3000
+    assert run("import", str(file), "--json", "--accept=duplicates", "--at", clusters[1]).object["written"] == 3000
     assert events == ["begun", "ended"] * max(2, len(events) // 2)
     with Client(clusters[1]) as client:
         assert client.get(b"often").values == [b"2999"]

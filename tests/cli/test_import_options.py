@@ -85,7 +85,7 @@ def test_a_part_of_an_export_is_imported_only_on_request(client, run, tmp_path):
     assert len(listing(run)) == 3
 
 
-def test_exported_lines_leave_a_newer_value_alone(client, run):
+def test_only_exported_lines_leave_a_newer_value_alone(client, run):
     client.put("price", "newer")
     exported = {"key": "price", "value": "older", "cluster": "ab" * 16}
     siblings = exported | {"key": "equal siblings", "values": [{"value": "v", "expires": 4e9}, {"value": "v"}]}
@@ -98,23 +98,8 @@ def test_exported_lines_leave_a_newer_value_alone(client, run):
     assert "--as-new" in run("import", "rows.jsonl", "--accept", "duplicates").err
     assert run("import", "rows.jsonl", "--accept", "duplicates", "--as-new").status == 0
     assert client.get("price").values == [b"last"]
-
-
-def test_own_rows_replace_a_value_only_on_request(client, run):
-    siblings = {"key": "siblings", "values": [{"value": "a"}, {"value": "b", "expires": 4e9}]}
-    write_lines(siblings, *({"key": key, "value": "file"} for key in ("changed", "deleted", "same")))
-    for _ in range(2):
-        assert run("import", "rows.jsonl").out == b"4 keys written\n"
-    client.put("changed", "newer", overwrite=True)
-    client.delete("deleted")
-    done = run("import", "rows.jsonl")
-    assert (done.status, client.get("changed").values, client.get("deleted").values) == (4, [b"newer"], [b"file"])
-    assert ("'changed'" in done.err, "--as-new" in done.err) == (True, True)
-    counts = run("import", "rows.jsonl", "--accept", "existing", "--json").object
-    assert (counts["written"], counts["left"], counts["error"]) == (3, 1, None)
-    assert (run("import", "rows.jsonl", "--as-new").status, client.get("changed").values) == (0, [b"file"])
-    assert sorted(client.get("siblings").values) == [b"a", b"b"]
-    assert run("import", "rows.jsonl", "--ttl", "1h").status == 4
+    write_lines({"key": "price", "value": "own"})
+    assert (run("import", "rows.jsonl").status, client.get("price").values) == (0, [b"own"])
 
 
 def test_a_databases_file_takes_its_dialect_and_columns(client, run, tmp_path):
@@ -135,7 +120,7 @@ def test_an_export_is_private_even_if_its_file_was_there(run, tmp_path):
 def test_own_rows_get_the_prefix_and_the_ttl_and_a_dry_run_writes_nothing(client, run, tmp_path):
     (tmp_path / "users.csv").write_text("id,name\n1,Ada\n2,Bob\n")
     words = ["import", "users.csv", "--key", "id", "--prefix", "user/", "--ttl", "1h"]
-    assert run(*words, "--dry-run").out == b"2 keys at most would be written\n"
+    assert run(*words, "--dry-run").out == b"2 keys would be written\n"
     assert run(*words, "--dry-run", "--json").object["dry_run"] is True
     assert listing(run) == []
     assert run(*words).out == run(*words, "--item", "name").out == b"2 keys written\n"

@@ -109,7 +109,7 @@ def test_a_table_is_imported_as_items(client: Client, run: Command, tmp_path: Pa
         assert not client.sorted_map(b"ann")
     file.write_text("who,day,n\nann,02,1\nann,01,2\nann,02,3\n")
     assert "duplicate key 'ann' with item '02'" in run(*words).err
-    assert run(*words, "--accept", "duplicates", "--as-new").status == 0
+    assert run(*words, "--accept", "duplicates").status == 0
     assert [json.loads(value)["day"] for value in client.sorted_map(b"ann").values()] == ["01", "02"]
 
 

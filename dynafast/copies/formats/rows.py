@@ -110,7 +110,7 @@ def check(rows: Iterable[TextRow], doubts: Doubts, show: Callable[[int], object]
         key, line, first = duplicate
         shown = " with item ".join(excerpt(part.decode(errors="backslashreplace")) for part in split_item(key) or [key])
         cause = f"line {line}: duplicate key {shown}, which has another value in line {first}: remove one of the rows"
-        doubts.check(Doubt.DUPLICATES, cause, "let the last row of each key win, which needs --as-new")
+        doubts.check(Doubt.DUPLICATES, cause, "let the last row of each key win")
     return count
 
 
