@@ -9,7 +9,7 @@ form. Every method raises `CorruptCollectionError` if the bytes that it reads ar
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memset
 
 cimport cython
 
@@ -30,10 +30,12 @@ from dynafast._ext.codec cimport (
     reserve,
     store_be,
 )
+from dynafast._ext.xxh3 cimport hash_raw
 
 cdef enum:
     SCORE_SIZE = 8
     SHORT_SIZES = 24                # CBOR has the size of a shorter string in its first byte
+    SLOTS = 4096                    # of the hash table that finds repeated members; at most half of them are used
 
 cdef struct Run:                    # consecutive members, or the place between two if it has none
     Py_ssize_t index                # of the first
@@ -82,12 +84,29 @@ cdef inline bint _equals(const uint8_t *at, const uint8_t *end, bytes wanted) ex
     return memcmp(end - size, text, size) == 0 and _content(at, end).at == end - size
 
 
+cdef inline bint _is_shortest(const uint8_t *head, const uint8_t *head_end, uint64_t number) noexcept:
+    """Whether a head has as few bytes as its *number* allows."""
+    cdef uint8_t[HEAD_MAX] shortest
+    return head_end - head == head_at(shortest, BYTES, number) - &shortest[0]
+
+
+cdef bint _add_new(const uint8_t **table, const uint8_t *at, const uint8_t *end) except -1:
+    """Add an encoded string to a hash table of the strings before it. Return False if that has an equal one."""
+    cdef size_t slot = hash_raw(at, end - at, 0) % SLOTS
+    while table[slot] != NULL:
+        if memcmp(table[slot], at, end - at) == 0:
+            return False
+        slot = (slot + 1) % SLOTS
+    table[slot] = at
+    return True
+
+
 cdef class Encoded:
     """What all types share. A member is one string, or in a hash two. *data* begins with the tag of the type."""
 
     cdef readonly bytes data        # a change replaces it
     cdef Py_ssize_t count           # of members
-    cdef bint has_values, has_scores
+    cdef bint has_values, has_scores, may_repeat
     cdef const uint8_t *start       # of the members in `data`
     cdef const uint8_t *end
     cdef const uint8_t *score_bytes
@@ -124,6 +143,31 @@ cdef class Encoded:
     def delete(self, Py_ssize_t start, Py_ssize_t stop):
         """Remove what `members` would return."""
         self.splice(self.seek(start, stop), [], 0)
+
+    def is_canonical(self):
+        """Whether decoding and encoding would give the same bytes: all heads are shortest, and only a list repeats.
+
+        A collection far beyond the limit of members is not checked, and counts as not canonical.
+        """
+        cdef const uint8_t *table[SLOTS]
+        cdef const uint8_t *at = self.start
+        cdef const uint8_t *head = <const uint8_t *>PyBytes_AS_STRING(self.data) + 1
+        cdef Py_ssize_t width = 2 if self.has_values else 1
+        cdef Py_ssize_t index
+        cdef Cursor content
+        if not 0 < self.count <= SLOTS // 2:
+            return False
+        if not _is_shortest(head, at, width * self.count + self.has_scores):
+            return False
+        memset(table, 0, sizeof(table))
+        for index in range(width * self.count):
+            content = _content(at, self.end)
+            if not _is_shortest(at, content.at, content.end - content.at):
+                return False
+            if not self.may_repeat and index % width == 0 and not _add_new(table, at, content.end):
+                return False
+            at = content.end
+        return at == self.end
 
     def __delitem__(self, bytes member not None):
         cdef Run found = self.find(member)
@@ -226,6 +270,9 @@ cdef int _put_score(Buffer out, double score) except -1:
 @cython.final
 cdef class EncodedList(Encoded):
     """A list, whose members can repeat."""
+
+    def __cinit__(self):
+        self.may_repeat = True
 
     def indexes(self, bytes element not None):
         """Return all indexes at which an element occurs."""

@@ -4,9 +4,12 @@ The waiting scripts go there as one batch and come back together, so their write
 the process, and the system ends it if a script takes too long. May not: know what scripts do.
 """
 
+import fcntl
 import signal
+import sys
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from importlib.util import find_spec
 from subprocess import PIPE
 from typing import Any, NamedTuple
@@ -31,6 +34,15 @@ Done = Callable[[list[Any] | RequestError], None]
 class _Waiting(NamedTuple):
     request: bytes
     done: Done
+
+
+def _widen_pipes(process: trio.Process) -> None:
+    """Let a whole batch cross each pipe at once, if the system allows that."""
+    if sys.platform == "linux":
+        for pipe in (process.stdin, process.stdout):
+            assert isinstance(pipe, trio.lowlevel.FdStream)
+            with suppress(OSError):
+                fcntl.fcntl(pipe.fileno(), fcntl.F_SETPIPE_SZ, BATCH_SIZE)
 
 
 class Scripts:
@@ -130,6 +142,7 @@ class Scripts:
         if self._process is None:
             command = python_command("dynafast.scripts")
             self._process = await trio.lowlevel.open_process(command, stdin=PIPE, stdout=PIPE)
+            _widen_pipes(self._process)
         assert self._process.stdin is not None
         await self._process.stdin.send_all(len(message).to_bytes(4, "big") + message)
 
@@ -140,7 +153,7 @@ class Scripts:
         received = self._received
         responses: list[Any] = []
         while not responses:
-            more = await self._process.stdout.receive_some()
+            more = await self._process.stdout.receive_some(BATCH_SIZE)
             if not more:
                 raise trio.BrokenResourceError
             received += more

@@ -93,13 +93,18 @@ local GLOBALS = {
     tonumber = tonumber, tostring = tostring, type = type, unpack = unpack, xpcall = xpcall, _VERSION = _VERSION,
     pcall = function(...) return err_as_text(pcall(...)) end,
 }
-local function copy_of(original)
-    local copy = {}
+-- This returns the source of an expression that copies a table, and the tables in it. Unlike a loop, a constructor
+-- allocates its table at the final size.
+local function constructor_of(original, path)
+    local fields = {}
     for name, item in next, original do
-        copy[name] = type(item) == "table" and copy_of(item) or item
+        local field = string.format("%s[%q]", path, name)
+        if type(item) == "table" then field = constructor_of(item, field) end
+        fields[#fields + 1] = string.format("[%q] = %s", name, field)
     end
-    return copy
+    return "{" .. table.concat(fields, ", ") .. "}"
 end
+local copy_globals = loadstring("local GLOBALS = ... return " .. constructor_of(GLOBALS, "GLOBALS"))
 local function refuse_read(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
 end
@@ -116,7 +121,7 @@ return function(source, compile_only, keys, arguments, seed)
     end
     if compile_only then return true, false end
 
-    local globals = copy_of(GLOBALS)
+    local globals = copy_globals(GLOBALS)
     globals._G, globals.KEYS, globals.ARGV = globals, keys, arguments
     set_any_metatable("", {__index = globals.string})
     setfenv(script, setmetatable(globals, {__index = refuse_read, __newindex = refuse_write}))

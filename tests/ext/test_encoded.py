@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import dynafast.core.redis.operations  # noqa: F401 - registers the handlers
+from dynafast._ext.codec import loads
 from dynafast._ext.data import encoded
 from dynafast._ext.data.values import Value, run_one
 from dynafast.core.redis.value import HASH, LIST, SET, ZSET
@@ -127,6 +128,42 @@ def test_a_command_on_malformed_bytes_fails_and_changes_nothing():
     value = Value(stored(HASH, filled(HASH, 3))[:-1], 0, 0, collection=True)
     assert run(value, b"HSET", b"0", b"v", b"new", b"v") == "-ERR the encoded collection is corrupt"
     assert not value.written
+
+
+def loaded(data):
+    value = Value(None, 0, 0)
+    reply = run(value, b"LOAD", b"collection", data, b"0")
+    return value.data if reply == "OK" else None
+
+
+def encoded_again(kind, data):
+    with suppress(ValueError, struct.error):
+        items = loads(data[1:])
+        if isinstance(items, list) and set(map(type, items)) == {bytes} and (members := kind.unpack(items)):
+            return kind.tag + cbor2.dumps(kind.pack(members))
+    return None
+
+
+@each_kind
+@pytest.mark.parametrize("size", [1, 23, 24, MEMBERS_MAX_COUNT])
+def test_a_canonical_collection_is_loaded_without_decoding(kind, size):
+    data = stored(kind, filled(kind, size - 1) | {bytes(3000): 2.0 if kind is ZSET else b"value"})
+    assert loaded(data) is data
+
+
+@each_kind
+def test_loading_stores_what_decoding_and_encoding_would(kind):
+    data = stored(kind, filled(kind, 4))
+    changed = [data[:at] + bytes([byte]) + data[at + 1 :] for at in range(1, len(data)) for byte in range(256)]
+    long_heads = [data.replace(b"\x412", b"\x58\x012"), kind.tag + bytes([0x98, data[1] - 0x80]) + data[2:]]
+    for given_data in [*changed, *long_heads, data[:-1], data + b"\x40"]:
+        assert loaded(given_data) == encoded_again(kind, given_data)
+
+
+@each_kind
+@pytest.mark.parametrize("size", [MEMBERS_MAX_COUNT + 1, 5000])
+def test_loading_keeps_to_the_limit_of_members(kind, size):
+    assert loaded(stored(kind, filled(kind, size))) is None
 
 
 def test_the_limits_hold_to_the_member_and_to_the_byte():

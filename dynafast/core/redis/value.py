@@ -9,12 +9,20 @@ Commands on a few members or on a range work on these bytes (`Value.view`). The 
 
 import struct
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import loads
-from dynafast._ext.data.encoded import Encoded, EncodedHash, EncodedList, EncodedSet, EncodedSortedSet
+from dynafast._ext.data.encoded import (
+    CorruptCollectionError,
+    Encoded,
+    EncodedHash,
+    EncodedList,
+    EncodedSet,
+    EncodedSortedSet,
+)
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer
 from dynafast.core.redis.numbers import INT_MAX
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
@@ -77,13 +85,23 @@ def type_name(value: Value) -> str:
 def load_collection(value: Value, data: bytes) -> None:
     """Replace a value by an encoded collection that comes from outside. Raises CommandError."""
     try:
-        kind, items = TYPES[data[:1]], loads(data[1:COLLECTION_MAX])
-        if not isinstance(items, list) or set(map(type, items)) != {bytes}:
-            raise ValueError("not a list of byte strings")  # noqa: TRY301
-        members = kind.unpack(items)
+        kind = TYPES[data[:1]]
+        members = _checked_members(kind, data[:COLLECTION_MAX])
     except KeyError, ValueError, struct.error:
         raise CommandError("the encoded collection is corrupt") from None
     value.save(kind, members)
+
+
+def _checked_members(kind: Type, data: bytes) -> object:
+    """Return a collection, which is decoded only if it must be encoded again. Raises ValueError or struct.error."""
+    with suppress(CorruptCollectionError):
+        encoded = kind.encoded(data)
+        if encoded.is_canonical():
+            return encoded
+    items = loads(data[1:])
+    if not isinstance(items, list) or set(map(type, items)) != {bytes}:
+        raise ValueError("not a list of byte strings")
+    return kind.unpack(items)
 
 
 def _random_numbers(seed: bytes) -> Iterator[int]:
