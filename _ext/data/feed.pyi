@@ -1,4 +1,4 @@
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any, final
 
 from typing_extensions import disjoint_base
@@ -15,6 +15,7 @@ __all__ = [
     "LogWriter",
     "LoggedReplica",
     "atomic_state",
+    "group_keys",
     "live_states",
     "read_entry",
     "read_records",
@@ -49,6 +50,13 @@ def atomic_state(register: Register) -> list[Any]: ...
 def read_records(
     replica: Replica, position_of: Callable[[bytes], int], names: list[bytes], size_max: int
 ) -> tuple[list[bytes], list[int], list[Record | None]]: ...
+def group_keys(
+    object_keys: list[bytes],
+    partitions: list[int],
+    records: list[Record | None],
+    kinds: Sequence[Hashable],
+    own_seats: Sequence[int],
+) -> list[tuple[int, list[int]]]: ...
 def states_of(object_keys: list[bytes], records: list[Record], cluster: bytes) -> list[list[Any] | None]: ...
 def live_states(records: list[tuple[bytes, Record]], now: int, cluster: bytes) -> list[tuple[bytes, list[Any]]]: ...
 def recalls(replica: Replica, object_key: bytes, digest: int) -> bool: ...

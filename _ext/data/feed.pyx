@@ -18,7 +18,7 @@ cimport cython
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, load_be, put_raw, reserve, store_be
-from dynafast._ext.data.atomic cimport Register, accepted, is_atomic, register_of
+from dynafast._ext.data.atomic cimport Register, accepted, is_atomic, is_decided, register_of
 from dynafast._ext.data.record cimport Local, Record, Version, close_context, context_seal
 from dynafast._ext.data.retried cimport shown_time
 from dynafast._ext.data.records cimport POSITION_SIZE
@@ -40,6 +40,7 @@ __all__ = [
     "LogWriter",
     "LoggedReplica",
     "atomic_state",
+    "group_keys",
     "live_states",
     "read_entry",
     "read_records",
@@ -94,6 +95,32 @@ def read_records(Replica replica not None, position_of, list names not None, Py_
         partitions.append(replica.partition_of(key))
         records.append(record)
     return keys, partitions, records
+
+
+def group_keys(list object_keys not None, list partitions not None, list records not None, kinds, own_seats):
+    """Sort what `read_records` has returned into groups whose votes can be counted together.
+
+    *kinds* and *own_seats* have an element for each partition, and the keys of a group agree in both. Atomic keys are
+    apart from ordinary ones, and decided states from undecided ones. A record that cannot be read has no own seats.
+
+    Return the own seats of each group, and the indexes of its keys.
+    """
+    cdef dict groups = {}
+    cdef list indexes
+    cdef Py_ssize_t index
+    for index in range(len(object_keys)):
+        partition = partitions[index]
+        record = records[index]
+        seats = 0 if record is None else own_seats[partition]
+        decided = None
+        if is_atomic(<bytes?>object_keys[index]):
+            decided = record is not None and is_decided(<Record?>record)
+        kind = seats, kinds[partition], decided
+        indexes = groups.get(kind)
+        if indexes is None:
+            indexes = groups[kind] = []
+        indexes.append(index)
+    return [(kind[0], indexes) for kind, indexes in groups.items()]
 
 
 def states_of(list object_keys not None, list records not None, bytes cluster not None):

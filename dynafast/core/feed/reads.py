@@ -13,15 +13,14 @@ Usually all replicas agree. So keys on the same seats are counted as one group, 
 A key that cannot be read now has no state in the response, and the consumer asks again.
 """
 
-from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 from dynafast import messages
 from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided
-from dynafast._ext.data.feed import atomic_state, read_records, recalls, states_of
+from dynafast._ext.data.feed import atomic_state, group_keys, read_records, recalls, states_of
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer, View, count_hosts
@@ -62,6 +61,7 @@ class _Group:
         members: their indexes in the read.
         key, partition: the object key of the first, and where it lies.
         holders, hosts: the nodes that serve them, and the number of their hosts.
+        own_seats: this node's seats for them, as bits; 0 also if it cannot read their records.
         own: this node's record of the first.
         merged: that, merged with those of the others.
         heard: the seats that have reported their records.
@@ -74,6 +74,7 @@ class _Group:
     partition: int
     holders: tuple[Peer, ...]
     hosts: int
+    own_seats: int
     own: Record
     merged: Record
     heard: Votes = field(default_factory=dict)
@@ -101,9 +102,10 @@ class FeedReads(RequestHandler):
 
     def _states(self, connection: Connection, id: int, request: messages.States) -> None:
         polls = self.runner.component(FeedPolls)
-        allowed = listed_prefixes(connection.prefix or b"")
-        if connection.prefix and not all(key.startswith(allowed) for key in request.keys):
-            raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
+        if connection.prefix:
+            allowed = listed_prefixes(connection.prefix)
+            if not all(key.startswith(allowed) for key in request.keys):
+                raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
         polls.admit(connection)
         if self._count >= READS_MAX:
             raise OverloadedError(f"{READS_MAX} reads of the feed are in progress at this node", RETRY)
@@ -246,7 +248,7 @@ class _Read:
 
     def begin(self, names: list[bytes]) -> None:
         """Read this node's records, and have the other seats compare theirs."""
-        own_rows = self._load(names)
+        self._load(names)
         self._states = [None] * len(self._keys)
         self._open = self._groups[:]
         asks: list[tuple[Send, Respond[Confirmations]]] = []
@@ -256,40 +258,32 @@ class _Read:
             asked = [index for one in groups for index in one.members]
             request = messages.Confirm(self._epoch, [(self._keys[index], digests[index]) for index in asked])
             asks.append((partial(self._handler.confirm, peer, request), partial(self._compared, peer, asked)))
-        own: Confirmations = self._epoch, own_rows
 
         def confirm_own(respond: Respond[Confirmations]) -> None:
-            self._handler.after_sync(partial(respond, own, None))
+            self._handler.after_sync(partial(respond, None, None))
 
-        asks.append((confirm_own, partial(self._compared, self._cluster.me, range(len(own_rows)))))
+        asks.append((confirm_own, self._own_synced))
         gather(asks, until=lambda: not self._open, done=self._resolve)
 
-    def _load(self, names: list[bytes]) -> list[tuple[int, bool | bytes]]:
-        """Read this node's records, up to `SIZE_MAX`, and group their keys. Return its own response to CONFIRM."""
+    def _load(self, names: list[bytes]) -> None:
+        """Read this node's records, up to `SIZE_MAX`, and group their keys."""
         cluster = self._cluster
         requests = self._handler.runner.requests
         requests.commit()
         self._keys, partitions, found = read_records(cluster.replica, requests.position, names, SIZE_MAX)
         # If a record cannot be read, the other seats may be enough.
         self._records = [ABSENT if record is None else record for record in found]
-        own = cluster.view.own
-        rows: list[tuple[int, bool | bytes]]
-        rows = [(own[partition], record is not None) for partition, record in zip(partitions, found, strict=True)]
         holders = self._view.holders
         # Whether a quorum other than a majority is heard may depend on the partition.
-        kinds: list[Hashable] = [holders[one] for one in partitions] if self._are_heard is None else [*partitions]
-        members: defaultdict[Hashable, list[int]] = defaultdict(list)
-        for index, key in enumerate(self._keys):
-            kind = (kinds[index], is_decided(self._records[index])) if is_atomic_key(key) else kinds[index]
-            members[kind].append(index)
-        for indexes in members.values():
+        kinds = holders if self._are_heard is None else range(len(holders))
+        for seats, indexes in group_keys(self._keys, partitions, found, kinds, cluster.view.own):
             first = indexes[0]
-            peers = holders[partitions[first]]
+            partition = partitions[first]
+            peers = holders[partition]
             record = self._records[first]
-            one = _Group(indexes, self._keys[first], partitions[first], peers, count_hosts(peers), record, record)
+            one = _Group(indexes, self._keys[first], partition, peers, count_hosts(peers), seats, record, record)
             self._groups.append(one)
             self._group_of |= dict.fromkeys(indexes, one)
-        return rows
 
     def _apart(self, members: list[int]) -> _Group:
         """Return a group of just these keys, which are in one group. It begins with the votes that they have had."""
@@ -313,7 +307,13 @@ class _Read:
         for index in members:
             self._group_of[index] = one
 
-    def _compared(self, peer: Peer, asked: Sequence[int], response: Confirmations | None, _error: object) -> None:
+    def _own_synced(self, _response: object, _error: object) -> None:
+        for one in self._groups:
+            if one.own_seats and not one.is_done:
+                self._count(one, self._cluster.me, one.own_seats, one.own)
+        self._close_groups()
+
+    def _compared(self, peer: Peer, asked: list[int], response: Confirmations | None, _error: object) -> None:
         epoch, rows = response or (0, [])
         agreeing: dict[tuple[_Group, int], list[int]] = {}
         for index, (seats, result) in zip(asked, rows, strict=False):
@@ -337,6 +337,10 @@ class _Read:
         for (_, seats), members in agreeing.items():
             one = self._apart(members)
             self._count(one, peer, seats, one.own)
+        self._close_groups()
+
+    def _close_groups(self) -> None:
+        """Stop waiting for the groups of which enough seats are heard."""
         self._open = [one for one in self._open if not self._conclude(one) and not self._is_heard(one)]
 
     def _count(self, one: _Group, peer: Peer, seats: int, record: Record) -> None:
@@ -387,7 +391,8 @@ class _Read:
         if self._is_majority(one, one.synced) and (is_decided(one.own) if is_atomic else self._is_heard(one)):
             one.is_done = True
             keys = [self._keys[index] for index in one.members]
-            records = [one.merged, *(self._records[index] for index in one.members[1:])]
+            records = [self._records[index] for index in one.members]
+            records[0] = one.merged
             for index, state in zip(one.members, states_of(keys, records, self._cluster.facts.cluster), strict=True):
                 self._states[index] = state
         return one.is_done
