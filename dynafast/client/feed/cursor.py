@@ -7,7 +7,7 @@ were fetched after it was learned. The log of a node that has left is not lost: 
 *Turns* order these events without a clock: the consumer numbers its polls.
 """
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any
 from zlib import crc32
@@ -60,6 +60,7 @@ class Place:
         w: the smallest write quorum under which undelivered writes may have been made.
         scan: the prefix and the cursor of the scan of existing data, until that ends.
         cursor: the last one that the consumer was given or has handed out; empty: none yet.
+        knows_members: whether a node has listed the members since this object was made.
     """
 
     def __init__(self, cluster: bytes, w: int) -> None:
@@ -69,6 +70,7 @@ class Place:
         self.losses: dict[str, int] = {}
         self.scan: tuple[bytes, bytes | None] | None = None
         self.cursor = b""
+        self.knows_members = False
         self._low_turn = 0  # the last in which a member has reported no more than `w`
 
     @property
@@ -111,8 +113,15 @@ class Place:
             and all(len(position) == len(LOG_START) for position in positions)
         )
 
+    def locate(self, addresses: Mapping[str, str]) -> bool:
+        """Give each log the address of its node, by the id in hexadecimal. Return whether all have one now."""
+        for id, log in self.logs.items():
+            log.address = addresses.get(id.hex(), "")
+        return all(log.address for log in self.logs.values())
+
     def learn(self, response: dict[str, Any], turn: int, *, new: bool) -> None:
         """Take in the members that a poll has listed. *new*: no cursor has been handed out yet."""
+        self.knows_members = True
         kept = {id: (keeper, end) for id, keeper, end in response.get("kept", ())}
         ended = dict(response.get("ended", ()))
         for id, generation, host, address in response["members"]:

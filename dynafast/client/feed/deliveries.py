@@ -27,4 +27,5 @@ class Deliveries:
         """Return the changes of the page between two cursors. Only the last change may resume behind the page."""
         states, self.states, self.moved = self.states, [], False
         changes = changes_of(states[:-1], before, Change, Version, change_of)
-        return changes + [change_of(key, state, after) for key, state in states[-1:]]
+        changes += changes_of(states[-1:], after, Change, Version, change_of)
+        return changes

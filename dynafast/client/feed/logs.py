@@ -79,7 +79,7 @@ class LogReaders:
             address = self._place.address_of(log)
             if reader.ticket is not None or now < reader.due or not address:
                 continue
-            reader.keys = self._next_keys(reader)
+            reader.keys = self._next_keys(reader, FEED_KEYS_MAX)
             wait_ms = 0
             if reader.keys:
                 request = Request(Op.STATES, (reader.keys,))
@@ -114,13 +114,14 @@ class LogReaders:
             if id not in self._place.logs:
                 self._requests.end(self.readers.pop(id))
             elif reader.tags and reader.ticket is None:
-                self._next_keys(reader)
+                # Other readers may have delivered all its keys. One that is left shows that they have not.
+                self._next_keys(reader, 1)
                 self._advance(id, reader)
         return has_progressed
 
-    def _next_keys(self, reader: _Reader) -> list[bytes]:
+    def _next_keys(self, reader: _Reader, count: int) -> list[bytes]:
         """Return the first keys of a reader that no request is reading. Drop the delivered ones that precede them."""
-        return self._deliveries.tags.next_keys(reader.tags, self._requests.reading, FEED_KEYS_MAX)
+        return self._deliveries.tags.next_keys(reader.tags, self._requests.reading, count)
 
     def _take(self, id: bytes, log: Log, reader: _Reader, keys: list[bytes], ticket: Ticket) -> DynafastError | None:
         """Take in the outcome of a reader's request. Return why it should be sent again."""
