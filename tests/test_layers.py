@@ -84,7 +84,9 @@ NATIVE_HEADERS = ["recursion", "data/positions", "data/retried"]  # declarations
 NATIVE_STORAGE = [f"storage/{name}" for name in ("lookup", "pacer", "scanning", "submit", "syncer")]
 NATIVE_SHELL = ["wire/reactor", "storage/readers"]
 NATIVE_CLIENT = [f"client/{name}" for name in ("boottime", "dispatcher", "driver", "process")]  # they use the system
-NATIVE_GATEWAY = [f"dynamodb/{name}" for name in ("connections", "receipts", "runs", "shapes", "sized", "values")]
+NATIVE_GATEWAY = [
+    f"dynamodb/{name}" for name in ("bodies", "connections", "receipts", "runs", "shapes", "sized", "values")
+]
 NATIVE_LOAD = [f"load/{name}" for name in ("counts", "driver", "keys", "links", "native")]
 NATIVE_SIM = ["sim/timeline", "sim/wires"]
 

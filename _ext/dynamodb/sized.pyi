@@ -1,4 +1,3 @@
-from collections.abc import Callable
 from typing import Any
 
 from orjson import Fragment
@@ -7,7 +6,6 @@ from typing_extensions import disjoint_base
 __all__ = ["PARSED_MAX", "Sized", "checked_json", "forget_parsed", "item_in"]
 
 PARSED_MAX: int
-forget_parsed: Callable[[], None]
 
 @disjoint_base
 class Sized:
@@ -17,5 +15,6 @@ class Sized:
     shown: dict[str, dict[str, Any]] | Fragment
     def __init__(self, attributes: dict[str, Any] | bytes, size: int) -> None: ...
 
+def forget_parsed() -> None: ...
 def item_in(value: bytes) -> Sized | None: ...
 def checked_json(stored: bytes) -> bytes: ...

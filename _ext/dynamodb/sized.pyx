@@ -1,7 +1,5 @@
 """Items with their size. A large one is held as JSON, since parsed it can take 200 times its size."""
 
-from functools import lru_cache
-
 from orjson import Fragment, dumps, loads
 
 from libc.string cimport strchr, strncmp
@@ -14,8 +12,30 @@ cdef enum:
     HEAD_SIZE = 11                      # of an envelope: its kind, and the length and size of its item
     LEVELS_MAX = 68                     # of JSON, in a stream record with the deepest item
 
-_parse = lru_cache(maxsize=2)(loads)    # a write works on an old item and a new one
-forget_parsed = _parse.cache_clear
+# The JSON and the attributes of the last two large items, since a write works on an old item and a new one.
+# They are found by the identity of their JSON: hashing it would cost as much as parsing a long text.
+cdef tuple _newer = (None, None)
+cdef tuple _older = (None, None)
+
+
+def forget_parsed():
+    """Free the large items that were last used."""
+    global _newer, _older
+    _newer = _older = (None, None)
+
+
+cdef object _remember(bytes json, attributes):
+    global _newer, _older
+    if _newer[0] is not json:
+        _older = _newer
+        _newer = (json, attributes)
+    return attributes
+
+
+cdef object _parse(bytes json):
+    if _newer[0] is json:
+        return _newer[1]
+    return _remember(json, _older[1] if _older[0] is json else loads(json))
 
 
 cdef class Sized:
@@ -31,6 +51,7 @@ cdef class Sized:
             self._json = attributes
         elif size > PARSED_MAX:
             self._json = dumps(attributes)
+            _remember(self._json, attributes)
         else:
             self._parsed = attributes
 

@@ -9,11 +9,12 @@ import httpx
 import orjson
 import pytest
 
+from dynafast._ext.dynamodb.bodies import count_values
 from dynafast.dynamodb.data.values import ITEM_MAX
 from dynafast.dynamodb.errors import ValidationError
 from dynafast.dynamodb.expressions import legacy
 from dynafast.dynamodb.requests import batches, pages, transact
-from dynafast.dynamodb.serving.bodies import VALUES_MAX, Body, UnparsedItem, count_values
+from dynafast.dynamodb.serving.bodies import VALUES_MAX, Body, UnparsedItem
 from dynafast.testing import Cluster
 from tests.dynamodb.gateway import create, headers
 from tests.dynamodb.service import Service, item, placeholders

@@ -11,8 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynafast._ext.dynamodb.bodies import count_values
 from dynafast._ext.dynamodb.receipts import split_receipts
-from dynafast._ext.dynamodb.sized import checked_json
+from dynafast._ext.dynamodb.sized import PARSED_MAX, Sized, checked_json, forget_parsed
 from dynafast._ext.dynamodb.values import covers, is_normal, item_size, key_bytes, value_size
 from dynafast.dynamodb.data import numbers, values
 from dynafast.dynamodb.errors import ApiError
@@ -125,3 +126,21 @@ def test_receipts_are_divided_as_by_the_model(listed, count):
 def test_corrupt_receipts_raise_nothing_but_value_errors(listed, start, stop, junk):
     with suppress(ValueError):
         split_receipts(as_json(listed)[:start] + junk + as_json(listed)[start + stop :], 10, 2)
+
+
+@given(st.lists(st.sampled_from([*'{}[],"\\ N:', '"N"']), max_size=24).map(lambda parts: "".join(parts).encode()))
+def test_any_text_has_as_many_values_as_in_the_model(text):
+    assert count_values(text) == plain.count_values(text)
+
+
+def test_only_the_last_two_large_items_stay_parsed():
+    given = [{"text": {"S": letter * PARSED_MAX}} for letter in "abc"]
+    first, second, third = [Sized(item, item_size(item)) for item in given]
+    assert third.attributes is given[2]
+    assert second.attributes is given[1]
+    assert first.attributes == given[0]
+    assert first.attributes is not given[0]
+    assert second.attributes is given[1]
+    forget_parsed()
+    assert second.attributes == given[1]
+    assert second.attributes is not given[1]

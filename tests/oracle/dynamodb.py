@@ -61,6 +61,13 @@ def item_size(item) -> int:
     return sum(map(text_size, item)) + sum(map(value_size, item.values())) if item else 0
 
 
+def count_values(text: bytes) -> int:
+    pieces = re.split(rb'("(?:[^"\\]|\\.)*(?:"|\\?\Z))', text, flags=re.DOTALL)
+    marks = re.sub(rb"[^{}\[\],]", b"", b"".join(pieces[::2]))
+    members = marks.count(b",") - marks.count(b"},")
+    return marks.count(b"{") + marks.count(b"[") + 2 * members + pieces[1::2].count(b'"N"')
+
+
 def split_receipts(listed, since, count):
     groups = [receipt for receipt in listed if receipt[0].startswith("*")]
     whole = [receipt for receipt in listed if not receipt[0].startswith("*") and receipt[1] > since]

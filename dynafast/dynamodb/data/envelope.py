@@ -67,8 +67,9 @@ def encode(held: State | Lock) -> bytes:
     fields = _PLAIN if is_plain else orjson.dumps([held.epoch, held.expires, held.marks])[:-1]
     if held.pinned or held.outbox:
         head, pinned = _HEAD.pack(STREAMED, len(body), size), b"true" if held.pinned else b"false"
-        return b"%b%b%b,%b,%b]%b%b" % (head, body, fields, held.receipts, pinned, _OUTBOX, records.pack(held.outbox))
-    return b"%b%b%b,%b]" % (_HEAD.pack(STATE, len(body), size), body, fields, held.receipts)
+        outbox = records.pack(held.outbox)
+        return b"".join((head, body, fields, b",", held.receipts, b",", pinned, b"]", _OUTBOX, outbox))
+    return b"".join((_HEAD.pack(STATE, len(body), size), body, fields, b",", held.receipts, b"]"))
 
 
 def decode(value: bytes | None) -> State | Lock:

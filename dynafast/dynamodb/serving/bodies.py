@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from dynafast._ext.dynamodb.bodies import count_values
 from dynafast.dynamodb import errors
 from dynafast.dynamodb.data.values import DEPTH_MAX, ITEM_MAX
 
@@ -20,8 +21,6 @@ STREAMS_MAX = 1024  # concatenated in a compressed body
 _ENCODINGS = (b"gzip", b"x-gzip", b"deflate")
 _GZIP_OR_ZLIB = 32 + zlib.MAX_WBITS
 _FEW_VALUES = 2**14
-_SLICE = 2**18
-_NOT_PUNCTUATION = bytes(set(range(256)) - set(b'"{}[],'))
 _ITEMS_MAX = 100  # of a batch or a transaction
 _WITH_ITEMS = ("BatchWriteItem", "TransactWriteItems")
 
@@ -74,25 +73,6 @@ class Inflater:
         if last and not self._stream.eof:
             raise errors.SerializationError("The compressed request is truncated")
         return b"".join(pieces)
-
-
-def count_values(text: bytes) -> int:
-    """Return a measure of what it costs to parse and check JSON, without parsing it.
-
-    Objects and arrays count one. Numbers count two, and so does any other member that is not an object. No item counts
-    more than twice its size by Amazon's rules. A small count may be too high, since it includes the text of strings.
-    """
-    rough = text.count(b"{") + text.count(b"[") + 2 * text.count(b",")
-    if rough <= _FEW_VALUES:
-        return rough
-    marks = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_PUNCTUATION).replace(b'""', b"")
-    outside, quotes = bytearray(), 0
-    for start in range(0, len(marks), _SLICE):
-        pieces = marks[start : start + _SLICE].split(b'"')
-        outside += b"".join(pieces[quotes % 2 :: 2])
-        quotes += len(pieces) - 1
-    members = outside.count(b",") - outside.count(b"},")
-    return outside.count(b"{") + outside.count(b"[") + 2 * members + text.count(b'"N"')
 
 
 def _check_count(count: int) -> None:

@@ -1,0 +1,3 @@
+__all__ = ["count_values"]
+
+def count_values(text: bytes) -> int: ...
