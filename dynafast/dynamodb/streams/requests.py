@@ -4,7 +4,7 @@ Each reads the catalog and the shards with the rights of its own token, so an it
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 import orjson
@@ -27,7 +27,12 @@ RECORDS_MAX_COUNT = 1000
 ITERATOR_S = 15 * 60
 PUBLISHING_S = 0.15  # LATEST waits so long for the records of earlier writes
 STARTING_S = 1.5  # or until a stream is so old, since its publisher must start
-_TTL_IDENTITY = {"userIdentity": {"PrincipalId": "dynamodb.amazonaws.com", "Type": "Service"}}
+_RECORD = (
+    b'{"eventID":"%b","eventName":"%b","eventVersion":"1.1","eventSource":"aws:dynamodb","awsRegion":%b,'
+    b'"dynamodb":%b,"ApproximateCreationDateTime":%b,"SequenceNumber":"%b","SizeBytes":%d,"StreamViewType":%b}%b}'
+)
+_EVENT_NAMES = {event: min(event, Event.REMOVE).name.encode() for event in Event}
+_TTL_IDENTITY = b',"userIdentity":{"PrincipalId":"dynamodb.amazonaws.com","Type":"Service"}'
 _ARN = re.compile(r"arn:[^:]+:dynamodb:[^:]*:[^:]*:table/([a-zA-Z0-9_.-]{3,255})/stream/([^/|]+)")
 _ITERATOR = re.compile(r"([^|]+)\|([0-9a-f]{12})\|([0-9]{1,3})\|([0-9]{1,15})\|([0-9]{1,4})\|([0-9]{1,12})")
 _SEQUENCE = re.compile(r"1([0-9]{15})([0-9]{4})([0-9]{3})")
@@ -81,12 +86,16 @@ def _parts(arn: str) -> tuple[str, str]:
     return match[1], match[2]
 
 
-def _find(context: Context, arn: str) -> Operation[tuple[Record, Stream]]:
-    name, label = _parts(arn)
-    record = yield from catalog.current(context, name)
-    for stream in record.streams():
+def _find(context: Context, arn: str) -> Operation[Stream]:
+    return _named(arn, (yield from catalog.current_streams(context, _parts(arn)[0])))
+
+
+def _named(arn: str, streams: Iterable[Stream]) -> Stream:
+    """Return the stream that an ARN names, among those of its table name."""
+    label = arn.rpartition("/")[2]
+    for stream in streams:
         if stream.label == label:
-            return record, stream
+            return stream
     raise ResourceNotFound(f"Requested resource not found: Stream: {arn} not found")
 
 
@@ -119,7 +128,8 @@ def _status(record: Record, stream: Stream) -> str:
 def describe_stream(context: Context, request: Json) -> Operation[Json]:
     """DescribeStream. Shards never split, so none has children."""
     limit = _limit(request, LISTED_MAX_COUNT)
-    record, stream = yield from _find(context, request["StreamArn"])
+    record = yield from catalog.current(context, _parts(request["StreamArn"])[0])
+    stream = _named(request["StreamArn"], record.streams())
     shards = [_Shard(stream, number) for number in range(stream.shards)]
     shards = [shard for shard in shards if shard.id > request.get("ExclusiveStartShardId", "")]
     if request.get("ShardFilter", {}).get("Type") == "CHILD_SHARDS":
@@ -155,7 +165,7 @@ def get_shard_iterator(context: Context, request: Json) -> Operation[Json]:
         if (member in request) != (word in kind):
             must = "must not" if member in request else "must"
             raise ValidationError(f"A {member} {must} be given with the ShardIteratorType {kind}")
-    _, stream = yield from _find(context, request["StreamArn"])
+    stream = yield from _find(context, request["StreamArn"])
     shard, at = _shard(stream, request["ShardId"]), Position()
     if kind == "LATEST":
         yield Pause(min(max(stream.created + STARTING_S - context.time(), PUBLISHING_S), STARTING_S))
@@ -191,7 +201,7 @@ def get_records(context: Context, request: Json) -> Operation[Json]:
     match = _ITERATOR.fullmatch(request["ShardIterator"])
     if match is None or not _ARN.fullmatch(match[1]):
         raise ValidationError("Invalid ShardIterator")
-    _, stream = yield from _find(context, match[1])
+    stream = yield from _find(context, match[1])
     number, batch, offset, issued = map(int, match.groups()[2:])
     if stream.id != match[2] or number >= stream.shards:
         raise ValidationError("Invalid ShardIterator")
@@ -199,28 +209,32 @@ def get_records(context: Context, request: Json) -> Operation[Json]:
         raise ExpiredIterator
     shard = _Shard(stream, number)
     page = yield from reading.read(shard.key, Position(batch, offset), limit)
-    response: Json = {"Records": [_shown(context, shard, *found) for found in page.records]}
+    response: Json = {"Records": _shown(context, shard, page.records)}
     return (
         response if page.next is None else response | {"NextShardIterator": shard.iterator(page.next, context.time())}
     )
 
 
-def _shown(context: Context, shard: _Shard, at: Position, record: StreamRecord) -> Json:
-    fields = {
-        "ApproximateCreationDateTime": reading.shown_time(record.time),
-        "SequenceNumber": shard.sequence(at),
-        "SizeBytes": record.size,
-        "StreamViewType": shard.stream.view,
-    }
-    return {
-        "eventID": record.id.hex(),
-        "eventName": min(record.event, Event.REMOVE).name,
-        "eventVersion": "1.1",
-        "eventSource": "aws:dynamodb",
-        "awsRegion": context.region,
-        "dynamodb": orjson.Fragment(b"%b,%b" % (checked_json(record.json())[:-1], orjson.dumps(fields)[1:])),
-        **(_TTL_IDENTITY if record.event is Event.EXPIRE else {}),
-    }
+def _shown(context: Context, shard: _Shard, records: list[tuple[Position, StreamRecord]]) -> orjson.Fragment:
+    """Return the ``Records`` of a response. Their stored JSON is checked, but not parsed."""
+    region = orjson.dumps(context.region)
+    view = orjson.dumps(shard.stream.view)
+    shown = [
+        _RECORD
+        % (
+            record.id.hex().encode(),
+            _EVENT_NAMES[record.event],
+            region,
+            checked_json(record.json())[:-1],
+            orjson.dumps(reading.shown_time(record.time)),
+            shard.sequence(at).encode(),
+            record.size,
+            view,
+            _TTL_IDENTITY if record.event is Event.EXPIRE else b"",
+        )
+        for at, record in records
+    ]
+    return orjson.Fragment(b"[%b]" % b",".join(shown))
 
 
 OPERATIONS: dict[str, Callable[[Context, Json], Operation[Json]]] = {

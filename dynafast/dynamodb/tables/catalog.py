@@ -77,6 +77,7 @@ class _Cached(NamedTuple):
     until: float
     deletions: frozenset[str]
     settled: float
+    streams: tuple[Stream, ...]
 
 
 def name_in(name_or_arn: str) -> str:
@@ -128,6 +129,11 @@ def current(context: Context, name: str) -> Operation[Record]:
     return checked(name, (yield from _fetch(context, name))[0])
 
 
+def current_streams(context: Context, name: str) -> Operation[tuple[Stream, ...]]:
+    """Return the streams of the `current` record. It is read, but parsed and checked only if it has changed."""
+    return (yield from _fetch(context, name))[1].streams
+
+
 def _fetch(context: Context, name: str) -> Operation[tuple[bytes | None, _Cached]]:
     began = context.monotonic()
     value, version = yield Read(Address(KEY, name.encode()))
@@ -145,7 +151,7 @@ def _learn(context: Context, name: str, value: bytes | None, version: int, began
         settled = context.monotonic() + LEASE_S * DRIFT if deletions else float("-inf")
         if deletions and cached is not None and deletions <= cached.deletions:
             settled = cached.settled
-        new = _Cached(table, version, began + LEASE_S, deletions, settled)
+        new = _Cached(table, version, began + LEASE_S, deletions, settled, tuple(record.streams()))
     if value is None:
         context.tables.pop(name, None)
     elif cached is None or cached.version <= version:  # reads can finish out of order
