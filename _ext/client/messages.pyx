@@ -91,8 +91,8 @@ cdef class Request:
         cdef Py_ssize_t start = open_frame(out)
         cdef dict options = self.options
         cdef bytes whole
-        if not is_current and options and "rows" in options:
-            options = {name: value for name, value in options.items() if name != "rows"}
+        if not is_current and options and ("rows" in options or "ahead" in options):
+            options = {name: value for name, value in options.items() if name not in ("rows", "ahead")}
         put_head(out, ARRAY, 2 + len(self.fields) + (self.options is not None))
         put_uint(out, self.op)
         put_uint(out, number)

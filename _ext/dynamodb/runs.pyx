@@ -237,6 +237,8 @@ cpdef _reading(call, step):
         options["reverse"] = True
     if step.cursor is not None:
         options["cursor"] = step.cursor
+    if step.ahead:
+        options["ahead"] = list(step.ahead)
     return call.reading_range(step.key, options)
 
 
@@ -250,6 +252,8 @@ cdef _result(step, response):
     found = response.result
     if kind is ReadRange:
         try:
+            if len(found) > 4:
+                step.empty = {step.ahead[index] for index in found[4]}
             return [(name, value, version) for name, value, version, _ in found[0]], found[1]
         except (LookupError, TypeError, ValueError):
             raise PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]") from None

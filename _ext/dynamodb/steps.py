@@ -47,6 +47,10 @@ class ReadRange:
 
     The result is ``(rows, cursor)``, with at most *limit* rows of ``(name, value, version)``. Unless the cursor is
     None, the same step with that cursor reads on. A page may be short, or empty, and still have a cursor.
+
+    Attributes:
+        ahead: other keys, at most `AHEAD_MAX_COUNT`, that will be read next unless they are empty.
+        empty: the driver sets it to those of them that had no items during this step. It may leave any of them out.
     """
 
     key: bytes
@@ -55,6 +59,8 @@ class ReadRange:
     limit: int
     reverse: bool = False
     cursor: Any = None
+    ahead: Sequence[bytes] = ()
+    empty: Collection[bytes] = ()
 
 
 @dataclass(slots=True)

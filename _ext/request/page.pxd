@@ -18,6 +18,7 @@ cdef class RangePage(NodeOperation):
     cdef int fallbacks              # that have stood in for others
     cdef Span span
     cdef str form                   # the option `rows`; None: whole rows
+    cdef bytes empty                # as of a `Range`
     cdef uint64_t now               # what has expired by this timestamp is left out
     cdef list keys                  # object keys
     cdef list rows                  # for each key its `Record`; of an atomic item its `Register`, or None if unsettled

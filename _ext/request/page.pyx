@@ -115,12 +115,15 @@ cdef class RangePage(NodeOperation):
 
     cdef int fields(self, Buffer out) except -1:
         cdef Py_ssize_t skipped = PyBytes_GET_SIZE(self.span.head)
-        put_head(out, ARRAY, 5 if self.fallbacks else 4)
+        put_head(out, ARRAY, 5 if self.fallbacks or self.empty else 4)
         self.put_rows(out)
         cursor = None if self.last is None else _cursor(self.span.key, self.span.reverse, self.last[skipped:])
         encode_item(out, cursor, 0)
         put_uint(out, self.table.clock.now())
         put_uint(out, self.replicas)
+        # Only atomic items have this field, and only ordinary ones have fallbacks.
+        if self.empty:
+            return encode_item(out, self.empty, 0)
         return put_uint(out, self.fallbacks) if self.fallbacks else 0
 
     cdef int put_rows(self, Buffer out) except -1:

@@ -10,3 +10,4 @@ cdef dict permitted_options(bytes key, dict options, bytes prefix)
 cdef bytes stored_key(bytes key, dict options)
 cdef int seats_needed(RequestTable table, dict options) except -1
 cdef Span span_of(bytes stored, dict options)
+cdef Span atomic_span(bytes key)

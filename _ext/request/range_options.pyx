@@ -4,7 +4,15 @@ Each function raises RequestError for a request that it cannot take. Call `check
 """
 
 from dynafast.errors import AccessDeniedError, BadRequestError, TooLargeError
-from dynafast.limits import ITEM_KEY_MAX, KEY_MAX, RANGE_MAX, RANGE_MAX_COUNT, SEATS_MAX_COUNT, TIMEOUT_MAX_MS
+from dynafast.limits import (
+    AHEAD_MAX_COUNT,
+    ITEM_KEY_MAX,
+    KEY_MAX,
+    RANGE_MAX,
+    RANGE_MAX_COUNT,
+    SEATS_MAX_COUNT,
+    TIMEOUT_MAX_MS,
+)
 from dynafast.protocol import ATOMIC_PREFIX
 
 from dynafast._ext.keys cimport item_key
@@ -42,6 +50,8 @@ cdef dict checked_options(object options):
         if value is not None:
             _check_option(name, value)
             given[name] = value
+    if "ahead" in given and not given.get("atomic"):
+        raise BadRequestError("option ahead needs the option atomic")
     return given
 
 
@@ -59,10 +69,22 @@ cdef int _check_option(object name, object value) except -1:
     elif name == "rows":
         if value not in ("count", "contexts"):
             raise BadRequestError("option rows must be count or contexts")
+    elif name == "ahead":
+        _check_ahead(value)
     elif name not in _FLAGS:
         raise BadRequestError(f"RANGE has no option {name!r:.40}")
     elif value is not True and value is not False:
         raise BadRequestError(f"option {name} must be a boolean")
+    return 0
+
+
+cdef int _check_ahead(object keys) except -1:
+    if type(keys) is not list or len(<list>keys) > AHEAD_MAX_COUNT:
+        raise BadRequestError(f"option ahead must be an array of at most {AHEAD_MAX_COUNT} keys")
+    for key in <list>keys:
+        if type(key) is not bytes:
+            raise BadRequestError("the keys of option ahead must be byte strings")
+        _stored_key(key, True)
     return 0
 
 
@@ -76,19 +98,24 @@ cdef int check_sloppy(dict options) except -1:
 cdef dict permitted_options(bytes key, dict options, bytes prefix):
     """Return the options for a caller whose token has *prefix*. Under the empty key, that applies to the items."""
     cdef bytes wanted = key or options.get("prefix", b"")
-    if wanted.startswith(prefix):
+    cdef bint may_look_ahead = all([other.startswith(prefix) for other in options.get("ahead", ())])
+    if may_look_ahead and wanted.startswith(prefix):
         return options
-    if not key and prefix.startswith(wanted):
+    if may_look_ahead and not key and prefix.startswith(wanted):
         return {**options, "prefix": prefix}
     raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
 
 
 cdef bytes stored_key(bytes key, dict options):
     """Return what the stored keys of the wanted items begin with."""
+    return _stored_key(key, options.get("atomic", False))
+
+
+cdef bytes _stored_key(bytes key, bint is_atomic):
     cdef bytes stored = item_key(key, b"")
     if len(stored) > _ITEM_KEY_MAX:
         raise TooLargeError(f"a key with items must have at most {ITEM_KEY_MAX} bytes, as encoded")
-    return ATOMIC_PREFIX + stored if options.get("atomic") else stored
+    return ATOMIC_PREFIX + stored if is_atomic else stored
 
 
 cdef int seats_needed(RequestTable table, dict options) except -1:
@@ -122,6 +149,11 @@ cdef Span span_of(bytes stored, dict options):
         start = max(start, successor(cursor_name(cursor, stored, reverse)))
     limit = options.get("limit", RANGE_MAX_COUNT)
     return new_span(stored, start, stop, reverse, limit, options.get("bytes", PAGE_SIZE))
+
+
+cdef Span atomic_span(bytes key):
+    """Return the span of all atomic items of a key."""
+    return new_span(_stored_key(key, True), b"", None, False, 1, PAGE_SIZE)
 
 
 def successor(bytes name not None):

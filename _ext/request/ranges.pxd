@@ -28,6 +28,7 @@ cdef class Range(Get):
     cdef bint differs               # some slice is not `own`
     cdef bint impatient             # replicas that have not responded yet are not waited for
     cdef bint disturbed             # tombstones may have been collected since `own` was read
+    cdef bytes empty                # the response to the option `ahead`; None: there is none
     cdef int open(self) except -1
     cdef int count_slice(self, int place, int seats, Slice found) except -1
     cdef bytes reach(self)

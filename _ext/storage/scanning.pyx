@@ -23,6 +23,7 @@ cdef enum:
     READAHEAD_NS = 1_000_000_000    # scans read ahead for this long after one has waited
     SOON_NS = 1_000_000             # the event loop cannot sleep for less than this
     MATCHING_NS = 500_000           # after this time, `scan_matching` examines no further key
+    OCCUPIED_NS = 2_000_000         # and after this time, `occupied` no further prefix
 
 READAHEAD = 64 * 1024               # a disk takes about as long for this as for one block
 PIECE_NS = 3_000_000                # how long one piece of background work should wait
@@ -122,7 +123,7 @@ cdef class ScanWaits:
 
 @cython.final
 cdef class Scanner:
-    """Implements `Store.scan` and `Store.scan_matching` for RocksDB.
+    """Implements `Store.scan`, `Store.scan_matching` and `Store.occupied` for RocksDB.
 
     Args:
         staged: the store's staged writes.
@@ -190,6 +191,20 @@ cdef class Scanner:
         except Exception as error:
             raise self.failed(error) from error
         self.waits.note(_now_ns(), self.waited_since(begun_ns), found.examined, False)
+        return found
+
+    def occupied(self, list prefixes not None, *, Py_ssize_t limit):
+        """See `Store`."""
+        cdef int64_t begun_ns
+        if self.staged.count:
+            self.submit()
+        begun_ns = self.start_timing()
+        options = read_options(None, is_range=True, read_ahead=False)
+        try:
+            found = _read_occupied(self.families[_OBJECTS], options, prefixes, limit)
+        except Exception as error:
+            raise self.failed(error) from error
+        self.waits.note(_now_ns(), self.waited_since(begun_ns), len(found), True)
         return found
 
 
@@ -263,3 +278,24 @@ cdef object _read_matching(object column_family, object options, bytes start, tu
         _next(iterator)
     _status(iterator)
     return Matches(found, key, examined)
+
+
+cdef list _read_occupied(object column_family, object options, list prefixes, Py_ssize_t limit):
+    """Seek each prefix with the same iterator, since making one costs more than a seek."""
+    cdef list found = []
+    cdef bytes prefix, key
+    cdef bint is_occupied
+    # A seek may wait for the disk, load a large value or step over deleted keys, so time bounds the work.
+    cdef int64_t until_ns = _now_ns() + OCCUPIED_NS
+    iterator = _iterate(column_family, options)
+    for prefix in prefixes:
+        _seek(iterator, prefix)
+        key = _key(iterator)
+        # The next seek would clear an error, and an unreadable range must not look empty.
+        _status(iterator)
+        is_occupied = key is not None and key.startswith(prefix)
+        found.append(is_occupied)
+        limit -= is_occupied
+        if not limit or _now_ns() >= until_ns:
+            break
+    return found

@@ -118,7 +118,12 @@ class Memory:
         self._items[step.address] = _Held(step.value, self._version, step.ttl and self.now + step.ttl)
         return self._version
 
+    def _has_items(self, key: bytes) -> bool:
+        first = bisect_left(self._sorted, Address(key, b""))
+        return first < len(self._sorted) and self._sorted[first].key == key
+
     def _read_range(self, step: ReadRange) -> tuple[list[tuple[bytes, bytes, int]], bytes | None]:
+        step.empty = {key for key in step.ahead if not self._has_items(key)}
         start = Address(step.key, step.start)
         stop = Address(step.key + b"\0", b"") if step.stop is None else Address(step.key, step.stop)
         if step.cursor is not None and step.reverse:

@@ -246,6 +246,12 @@ class Store(Protocol):
         large. Errors as for `scan`.
         """
 
+    def occupied(self, prefixes: list[bytes], *, limit: int) -> list[bool]:
+        """Return for the first *prefixes* whether the key of some object begins with each. Each includes a position.
+
+        The result ends with the *limit*-th prefix that is occupied, or early if this takes long. Errors as for `scan`.
+        """
+
     @property
     def is_slow(self) -> bool:
         """Whether reads have often had to wait for the disk lately."""

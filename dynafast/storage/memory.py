@@ -166,6 +166,15 @@ class MemoryStore:
         last = page[-1][0] if len(page) == limit or size >= SCAN_SIZE else None
         return Matches([entry for entry in page if entry[0].startswith(prefixes, POSITION_SIZE)], last, len(page))
 
+    def occupied(self, prefixes: list[bytes], *, limit: int) -> list[bool]:
+        """See `Store`."""
+        found: list[bool] = []
+        for prefix in prefixes:
+            if sum(found) == limit:
+                break
+            found.append(any(key.startswith(prefix) for key, _ in self.scan(Family.OBJECTS, prefix, None, limit=1)))
+        return found
+
     def sync(self) -> int:
         """See `Store`."""
         self._check_open()

@@ -67,6 +67,7 @@ class RocksStore(Database):
         self.peek = self._lookup.peek
         self.scan = self._scanner.scan
         self.scan_matching = self._scanner.scan_matching
+        self.occupied = self._scanner.occupied
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
         self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)

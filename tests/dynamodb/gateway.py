@@ -42,6 +42,18 @@ def create(client: Any, name: str, **more: Any) -> None:
     )
 
 
+def check_scans_of_a_small_table(client: Any) -> None:
+    """Most shards of the table are empty, and each scan must find the item that has just filled one."""
+    create(client, "small")
+    ids = [str(number) for number in range(8)]
+    for count, id in enumerate(ids, 1):
+        client.put_item(TableName="small", Item={"id": {"S": id}})
+        assert sorted(one["id"]["S"] for one in client.scan(TableName="small")["Items"]) == ids[:count]
+    pages = client.get_paginator("scan").paginate(TableName="small", Limit=1)
+    assert sorted(one["id"]["S"] for page in pages for one in page["Items"]) == ids
+    client.delete_table(TableName="small")
+
+
 def headers(operation: str) -> dict[str, str]:
     return {
         "X-Amz-Target": f"DynamoDB_20120810.{operation}",

@@ -28,7 +28,7 @@ from dynafast.dynamodb.serving.bodies import BODY_MAX
 from dynafast.http.clients import CLIENTS_MAX
 from dynafast.testing import Cluster, Gateway, dynafast_dynamodb  # noqa: F401 - the fixture
 from tests.cluster.load import eventually
-from tests.dynamodb.gateway import KEY, STREAM, create, error_of, headers, refused
+from tests.dynamodb.gateway import KEY, STREAM, check_scans_of_a_small_table, create, error_of, headers, refused
 
 ONCE = Config(retries={"total_max_attempts": 1})
 
@@ -43,6 +43,10 @@ def gateway() -> Iterator[Gateway]:
 def http(gateway: Gateway) -> Iterator[httpx.Client]:
     with httpx.Client(base_url=gateway.endpoint, headers=headers("ListTables"), timeout=20) as client:
         yield client
+
+
+def test_a_scan_that_skips_empty_shards_finds_every_item(gateway: Gateway) -> None:
+    check_scans_of_a_small_table(boto3.client("dynamodb", **gateway.boto3_options))
 
 
 def test_responses_and_errors_have_a_checksum_and_an_id_of_their_own(http: httpx.Client) -> None:

@@ -21,7 +21,7 @@ from dynafast.dynamodb.steps import Address, Operation, Pause, Read, Step, Toget
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized
 from dynafast.errors import AccessDeniedError
-from tests.dynamodb.shop import Shop, item, key_schema, sized
+from tests.dynamodb.shop import Shop, item, key_schema, scan, sized
 
 STORED = Path(__file__).with_name("stored-format-1.json")
 
@@ -293,3 +293,13 @@ def test_a_surplus_entry_is_swept_even_if_somebody_else_rewrites_its_item_first(
         while True:
             step = sweep.send(shop.memory.perform(step))
     assert surplus not in shop.memory.contents()
+
+
+def test_a_scan_of_a_small_table_reads_few_shards(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = Shop()
+    items = [item(f"p{number}", number) for number in range(10)]
+    shop.put(*items)
+    steps, perform = [], shop.memory.perform
+    monkeypatch.setattr(shop.memory, "perform", lambda step: steps.append(step) or perform(step))
+    assert scan(shop) == items
+    assert len(steps) < 30

@@ -397,3 +397,12 @@ def test_scan_matching_returns_the_objects_with_a_prefix_behind_their_position(s
         start = matches.last and matches.last + b"\0"
     assert found == [(key, b"v" + key) for key in keys[6:18] if key[8:] not in (b"a", b"b")]
     assert examined == 12
+
+
+def test_occupied_sees_staged_writes_and_ends_at_its_limit(store: Store) -> None:
+    store.put(b"positionab", b"value")
+    stage(store, b"positionc", b"value")
+    prefixes = [b"positionb", b"positionc", b"Position", b"positiona", b"positionabc"]
+    assert [store.occupied([prefix], limit=1)[0] for prefix in prefixes] == [False, True, False, True, False]
+    assert store.occupied(prefixes[1:], limit=1) == [True]
+    assert store.occupied([], limit=1) == []

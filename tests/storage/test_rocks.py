@@ -386,6 +386,24 @@ def test_damage_before_a_tail_of_zeros_is_not_taken_for_a_torn_end(killed: Path,
         RocksStore(killed)
 
 
+def test_a_prefix_in_a_corrupt_block_does_not_look_empty(tmp_path: Path) -> None:
+    keys = [b"%08d" % number for number in range(1000)]
+    store = RocksStore(tmp_path)
+    for key in keys:
+        store.put(key, os.urandom(200))
+    store.close()
+    flip_byte(max(files(tmp_path, ".sst"), key=lambda path: path.stat().st_size), 100_000)
+    store = RocksStore(tmp_path)
+    errors = 0
+    for key in keys:
+        try:
+            assert all(store.occupied([key, keys[0]], limit=2))
+        except CorruptRecordError:
+            errors += 1
+    assert 0 < errors < 100
+    store.close()
+
+
 def test_a_scan_stops_at_its_bound(tmp_path: Path) -> None:
     """Without a bound RocksDB reads on to the next live key, which here lies behind a corrupt block."""
     store = RocksStore(tmp_path)

@@ -87,6 +87,14 @@ def wrong_scans(store, model):
             examined = inside if found.last is None else inside[: found.examined]
             if found.entries != [(key, model[key]) for key in examined]:
                 wrong.append((start, end))
+    prefixes = [*POSITIONS, *keys[::3], *(position + random.randbytes(1) for position in POSITIONS)]
+    random.shuffle(prefixes)
+    while prefixes:
+        occupied = store.occupied(prefixes, limit=len(prefixes))
+        for prefix, is_occupied in zip(prefixes, occupied, strict=False):
+            if is_occupied != any(key.startswith(prefix) for key in keys[bisect_left(keys, prefix) :][:1]):
+                wrong.append(prefix)
+        del prefixes[: len(occupied)]
     return wrong
 
 

@@ -1,6 +1,6 @@
 """Pages of Query and Scan, on tables and on indexes. Each item is read consistently; a page is not a snapshot."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from dynafast.dynamodb.data import envelope, keys
@@ -22,8 +22,9 @@ from dynafast.dynamodb.steps import (
     together,
 )
 from dynafast.dynamodb.tables import catalog
-from dynafast.dynamodb.tables.schema import Index, Sized, Table
+from dynafast.dynamodb.tables.schema import Index, Sized, Table, shard_keys
 from dynafast.errors import DynafastError
+from dynafast.limits import AHEAD_MAX_COUNT
 
 PAGE_SIZE = 1024 * 1024  # a page ends with the item that reaches this size
 ROWS_MAX_COUNT = 1000  # of one range read
@@ -63,11 +64,11 @@ class _Reader:
         self._may_delete = True
 
     def steps(
-        self, shards: Iterable[int], start: bytes, stop: bytes | None, *, reverse: bool = False
+        self, shards: Iterable[bytes], start: bytes, stop: bytes | None, *, reverse: bool = False
     ) -> list[ReadRange]:
-        """Return the first read of a range in each of some shards."""
+        """Return the first read of a range in each of some shards, which are given by their keys."""
         wanted = ROWS_MAX_COUNT if self._limit is None else min(self._limit - len(self.items), ROWS_MAX_COUNT)
-        return [ReadRange(self.space.key(shard), start, stop, wanted, reverse) for shard in shards]
+        return [ReadRange(shard, start, stop, wanted, reverse) for shard in shards]
 
     def read(self, step: ReadRange, first: tuple[Rows, Any] | None = None) -> Operation[None]:
         """Add the items of a range until the page is full. *first* is the result of *step*, if it was performed."""
@@ -200,7 +201,7 @@ def read_range(
         start, stop = (max(start, keys.successor(place)), stop) if forward else (start, min(stop, place))
     reader = _Reader(context, table, index, limit, whole=whole)
     if start < stop:
-        [step] = reader.steps([keys.part_of(start, reader.space.shards)], start, stop, reverse=not forward)
+        [step] = reader.steps([reader.space.address(start).key], start, stop, reverse=not forward)
         yield from reader.read(step)
     return (yield from reader.page())
 
@@ -224,19 +225,41 @@ def scan(
     if stop is not None and start >= stop:
         return (yield from reader.page())
     count = reader.space.shards
-    shards = range(keys.part_of(start.ljust(4, b"\0"), count), count if stop is None else keys.part_of(stop, count) + 1)
-    width = 1
-    while shards:  # the sparser the table, the more shards are read together
-        steps = reader.steps(shards[:width], start, stop)
-        shards, before = shards[width:], len(reader.items)
-        for step, first in zip(steps, (yield ReadAll(steps)), strict=True):
-            if first == NOTHING:
-                continue
-            yield from reader.read(step, first)
-            if reader.full:
-                return (yield from reader.page())
-        width = min(width * (2 if len(reader.items) > before else 8), SHARDS_MAX_COUNT)
+    first = keys.part_of(start.ljust(4, b"\0"), count)
+    end = count if stop is None else keys.part_of(stop, count) + 1
+    yield from _read_shards(reader, shard_keys(reader.space)[first:end], start, stop)
     return (yield from reader.page())
+
+
+def _read_shards(reader: _Reader, shards: Sequence[bytes], start: bytes, stop: bytes | None) -> Operation[None]:
+    """Read the keys of shards in order, until the page is full.
+
+    The sparser the table, the more shards are read together. After the first reads that find nothing, the next one
+    also asks which of the later shards are empty.
+    """
+    width = 1
+    misses = 0
+    looks_ahead = False
+    while shards:
+        steps = reader.steps(shards[:width], start, stop)
+        shards = shards[width:]
+        if looks_ahead:
+            steps[0].ahead = shards[:AHEAD_MAX_COUNT]
+        results = yield ReadAll(steps)
+        if looks_ahead:
+            empty = steps[0].empty
+            shards = [shard for shard in shards if shard not in empty]
+            steps[0].ahead = ()
+        before = len(reader.items)
+        for step, first in zip(steps, results, strict=True):
+            if first != NOTHING:
+                yield from reader.read(step, first)
+            if reader.full:
+                return
+        is_miss = len(reader.items) == before
+        misses += is_miss
+        looks_ahead = is_miss and misses == 1
+        width = min(width * (8 if is_miss else 2), SHARDS_MAX_COUNT)
 
 
 def segment_of(table: Table, index: Index | None, key: Item, segments: int) -> int:

@@ -1,6 +1,7 @@
 """Tables and indexes as item operations see them, and where their data is stored."""
 
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from dynafast._ext.dynamodb.sized import Sized as Sized
@@ -31,6 +32,12 @@ class Space(NamedTuple):
     def address(self, name: bytes) -> Address:
         """Return where a name is stored. Names begin with a hash, and each shard holds one range of them."""
         return Address(self.key(keys.part_of(name, self.shards)), name)
+
+
+@lru_cache(maxsize=64)
+def shard_keys(space: Space) -> tuple[bytes, ...]:
+    """Return the keys of all shards of a space, in order."""
+    return tuple(map(space.key, range(space.shards)))
 
 
 @dataclass(slots=True)
