@@ -21,10 +21,11 @@ from dynafast.client.feed.pages import names_of
 from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue, GetResult
 from dynafast.errors import DynafastError, TooLargeError
-from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, database_prefix
+from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, database_prefix
 from dynafast.wording import JANITOR_KEY
 
 PROBED_ITEMS = 20
+_NOT_ORDINARY = (ATOMIC_PREFIX, ITEM_PREFIX)
 
 
 class Kind(Enum):
@@ -229,7 +230,11 @@ def probe_prefix(client: Client, prefix: bytes, timeout: float) -> Probe:
     with suppress(DynafastError):
         while time.monotonic() < deadline:
             keys, cursor = client._run(partial(_stored_keys, prefix=prefix, cursor=cursor, timeout=timeout))
-            for key, item, atomic, database in map(names_of, keys):
+            # Most keys are usually ordinary, and to take each apart would cost more than the scan.
+            others = [key for key in keys if key.startswith(_NOT_ORDINARY)]
+            if len(others) < len(keys):
+                found.add(Space.ORDINARY)
+            for key, item, atomic, database in map(names_of, others):
                 # The scan also lists those items of the empty key whose own names have the prefix.
                 if key.startswith(prefix) and key != JANITOR_KEY:
                     found.add(Space.of(atomic=atomic, items=item is not None, database=database))
