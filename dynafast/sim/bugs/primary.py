@@ -29,7 +29,11 @@ BUGS = {
         around(node, "Coordinator", _with_all_as_voters),
         instead(node.Node, "views_replaced", _let_all_vote),
     ),
-    "push-before-chosen": Bug(ONE_VOTER, (*expecting("only a chosen state"), "push-is-chosen", "linearizable")),
+    # A change in one trip is proposed under the leader's promise alone, so an early push fails the check of votes.
+    "push-before-chosen": Bug(
+        ONE_VOTER,
+        (*expecting("only a chosen state"), "push-is-chosen", "quorums-overlap: seats have promised", "linearizable"),
+    ),
     "missed-push-is-not-noted": Bug("push-is-missed", (*expecting("the lag covers"), "lag-is-bound")),
     "every-region-verifies-the-time": Bug(
         "primary-restarts-in-a-cut", WAITS, instead(ClusterState, "voting_members", ClusterState.members)
