@@ -1,7 +1,7 @@
 """An excuse covers the writes and the period that its fault has touched, and hides no bug beyond them."""
 
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 import pytest
 
@@ -10,6 +10,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.clocks import ClockWatch
+from dynafast.sim.checks.copies import Period
 from dynafast.sim.checks.excuses import Excuse
 from dynafast.sim.checks.history import ALL, NOTHING, KeyHistory, Kind, ViolationError
 from dynafast.sim.faults.budget import Budget
@@ -169,6 +170,27 @@ def test_a_restored_directory_excuses_only_later_responses_about_the_keys_that_i
     stage.wait(0.01)
     with needing("recent-copy") if is_excused else pytest.raises(ViolationError, match="linearizable"):
         invariants.check_atomic(stage.sim)
+
+
+@pytest.mark.parametrize("is_before", [False, True])
+def test_an_earlier_backup_is_judged_by_the_responses_before_a_directory_was_restored(is_before):
+    stage = started(nodes=3)
+    host, copy = stage.hosts[0], stage.hosts[0].disk.copy()
+    history = AtomicHistory(KEY, stage.sim.clocks, counts=False)
+    stage.sim.atomics.append(history)
+    began_ns = stage.world.now
+    stage.change(host, KEY, "set", b"taken back")
+    history.begin(Operation("set", began_ns, b"taken back", ended_ns=stage.world.now, outcome="ok"))
+    backup = Period(stage.sim).end()
+    stage.wait(0.01)
+    read_ns = stage.world.now + (-MS if is_before else MS)
+    history.begin(Operation("get", read_ns, b"never written", ended_ns=read_ns, outcome="ok"))
+    host.kill()
+    stage.sim.restore_directory(host, copy)
+    stage.sim.restart(host)
+    stage.wait(1)
+    with pytest.raises(ViolationError, match="linearizable") if is_before else nullcontext():
+        backup.check(stage.sim, "restored-state")
 
 
 def test_a_restored_directory_explains_only_a_gap_that_names_its_host():

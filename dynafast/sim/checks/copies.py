@@ -14,7 +14,7 @@ from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
-from dynafast.sim.checks.invariants import merged_record
+from dynafast.sim.checks.invariants import merged_record, until_restored
 from dynafast.sim.checks.losses import Losses
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
@@ -78,7 +78,7 @@ class Period:
             for atomic in self._source.atomics:
                 excuse = excuses.for_restored_key(self._source, ATOMIC_PREFIX + atomic.key, self._ended_ns)
                 if not excuses.granted(excuse):
-                    self._check_atomic(atomic, target)
+                    self._check_atomic(until_restored(self._source, atomic), target)
         except ViolationError as error:
             when = f"from {self._began_ns / MS:.3f} to {self._ended_ns / MS:.3f} ms"
             raise ViolationError(invariant, f"the copy that was made {when} violates {error}", error.history) from None

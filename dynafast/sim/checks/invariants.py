@@ -237,7 +237,7 @@ def check_atomic(sim: SimulatedCluster) -> None:
     """Check that the answers about each atomic key are linearizable, and what the replicas have at the end too."""
     for history in sim.atomics:
         if excuses.granted(excuses.for_restored_key(sim, ATOMIC_PREFIX + history.key)):
-            _check_until_restored(sim, history)
+            _search(sim, until_restored(sim, history), sim.world.now)
         else:
             check_with_last_read(sim, history)
 
@@ -255,11 +255,12 @@ def check_with_last_read(sim: SimulatedCluster, history: AtomicHistory) -> None:
     _search(sim, history, now_ns)
 
 
-def _check_until_restored(sim: SimulatedCluster, history: AtomicHistory) -> None:
-    """Check the responses that came before a restored directory took back a node's votes on an atomic key."""
-    times = (restore.at_ns for restore in sim.restores)
-    until_ns = next((ns for ns in times if excuses.for_restored_key(sim, ATOMIC_PREFIX + history.key, ns)), 0)
-    _search(sim, replace(history, operations=known_at(history.operations, until_ns - 1)), until_ns)
+def until_restored(sim: SimulatedCluster, history: AtomicHistory) -> AtomicHistory:
+    """Return the history of an atomic key as it was before a restored directory took back a node's votes, if any."""
+    for restore in sim.restores:
+        if excuses.for_restored_key(sim, ATOMIC_PREFIX + history.key, restore.at_ns):
+            return replace(history, operations=known_at(history.operations, restore.at_ns - 1))
+    return history
 
 
 def _search(sim: SimulatedCluster, history: AtomicHistory, until_ns: int) -> None:
