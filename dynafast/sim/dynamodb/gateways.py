@@ -148,18 +148,25 @@ class Gateway(Program):
             case steps.Together(operations):
                 step = steps.Together([self._watched(operation, background=background) for operation in operations])
             case Write(address):
-                self._check_expiry(step)
                 self._sim.guarded[item_key(*address)] = None
-        result = yield step
+        sent = self._unix()
+        try:
+            result = yield step
+        except WriteUncertainError:
+            self._check_expiry(step, sent)
+            raise
+        if result is not None:
+            self._check_expiry(step, sent)
         if isinstance(step, Write) and self._strikes("response_lost", LOST_RESPONSES):
             raise WriteUncertainError("the response was lost")
         return result
 
-    def _check_expiry(self, step: Write) -> None:
-        if step.ttl is not None and step.value is not None and step.value.startswith(envelope.STATE):
+    def _check_expiry(self, step: Step, sent: float) -> None:
+        """Check a step that may have stored an item, given the true time at which it was sent."""
+        if isinstance(step, Write) and step.ttl is not None and step.value and step.value.startswith(envelope.STATE):
             state = envelope.decode(step.value)
             assert isinstance(state, envelope.State)
-            if state.expires is not None and self._unix() + step.ttl < state.expires:
+            if state.expires is not None and sent + step.ttl < state.expires:
                 raise ViolationError("expires-on-time", f"an item that lives until {state.expires} gets {step.ttl} s")
 
 

@@ -230,11 +230,13 @@ def misdate_region(sim: SimulatedCluster, rng: Random) -> str:
     """Restart a region as `restart_region` does, but soon, and with some of its clocks ahead for a while."""
     inside, outside = _a_region(sim, rng)
     assume(not sim.changing and all(host.awake for host in inside))
+    # A host that has just joined does not count for the nodes that have not heard of it.
+    known_count = min(len(sim.hosts), *(len(host.node.cluster.members()) for host in inside))
     restarted = _restart(sim, rng, inside, outside, rng.randrange(SECOND))
     wrong, by_ms = rng.sample(inside, rng.randint(1, len(inside))), rng.choice(STEPS_MS)
     if "dynamodb" in sim.options.workloads:
         # Most clocks of the cluster would rightly expire items, which the gateway's checks expect to outlast the run.
-        del wrong[len(inside if sim.facts.primary else sim.hosts) // 2 :]
+        del wrong[(len(inside) if sim.facts.primary else known_count) // 2 :]
     for host in wrong:
         host.set_clock(by_ms)
         sim.heal_later(APART_NS, partial(host.set_clock, 0))
