@@ -6,6 +6,7 @@ from dynafast._ext.client.messages cimport Request
 
 
 cdef class Caller:
+    cdef public bint has_derived_ttl
     cdef readonly Core _core
     cdef double _called_at
     cdef readonly double _deadline

@@ -12,6 +12,7 @@ __all__ = ["Caller"]
 
 @disjoint_base
 class Caller:
+    has_derived_ttl: bool
     _core: Core
     _deadline: float
     _owner: Any

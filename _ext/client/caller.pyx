@@ -25,6 +25,10 @@ cdef class Caller:
         core: what all calls of the client share.
         owner: who waits for the result; the core names it in the effect `Wake`.
         resolver: makes one value of several.
+
+    Attributes:
+        has_derived_ttl: this call's writes have a TTL that was derived from an expiry and the client's time. If a node
+            refuses that time as ``future-time``, they are not sent again, and the caller must derive another TTL.
     """
 
     def __init__(self, Core core not None, owner, resolver=None):
@@ -131,6 +135,7 @@ cdef class Caller:
         exchange.called_at = self._called_at
         exchange.deadline = self._deadline
         exchange.owner = self._owner
+        exchange.has_derived_ttl = self.has_derived_ttl
         return exchange
 
     def _together(self, begin, requests):

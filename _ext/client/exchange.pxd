@@ -111,6 +111,7 @@ cdef class Exchange(Steps):
     cdef double unavailable_since   # since when nodes have lacked the quorum; 0: they have not
     cdef public bint has_second_try
     cdef public bint is_second_try
+    cdef bint has_derived_ttl
     cdef bint sloppy_range          # the request is a RANGE that may become a SLOPPY_RANGE
     cdef bint may_degrade
     cdef Degradation degradation    # once a node has refused a request that may degrade

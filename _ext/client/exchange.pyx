@@ -458,6 +458,10 @@ cdef class Exchange(Steps):
             self.lose_track()
             if self.request.op == CHANGE and is_uint(error.details.get("time")):    # a retry is valid by that time
                 self.core.hear(error.details["time"], self.address)
+        elif error.code == "future-time" and self.has_derived_ttl and self.unknown is None:
+            # By the right time, this TTL would end too early. So the client takes that time, but does not send again.
+            self.core.refused(self.address, error)
+            raise error
         elif error.code in ("late", "future-time") and self.unknown is None and self.send_again(error):
             self.choice.tried.remove(self.address)
         elif error.code == "unauthenticated" and self.core.renew(self.address):

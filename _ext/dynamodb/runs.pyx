@@ -196,6 +196,7 @@ cdef class Run:
             return call._changing(item_key(*step.address), "delete", None, options)
         if step.ttl is not None:
             options["ttl"] = ttl_ms(step.ttl)
+            call.has_derived_ttl = step.version is not None
         return call._changing(item_key(*step.address), "set", as_value(step.value), options)
 
     def _responded(self, response, error):

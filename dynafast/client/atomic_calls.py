@@ -10,6 +10,7 @@ from typing import Any
 from dynafast._ext.client.arguments import as_value, ttl_ms
 from dynafast.client.calls import Call, Step, asked
 from dynafast.client.calls.atomic import atomic_value, checked_integer, checked_version, fence_option
+from dynafast.client.calls.base import BEGINS_AGAIN
 from dynafast.client.results import AtomicValue
 from dynafast.errors import BadRequestError, RefusedError
 
@@ -118,7 +119,7 @@ def update(
             new_ttl = call.ttl_after_update(found, ttl, keep_ttl=keep_ttl)
             yield from change(call, key, "set", new, version=found.version, fence=fence, ttl=new_ttl)
         except RefusedError as error:
-            if error.code != "conflict":
+            if error.code not in BEGINS_AGAIN:
                 raise
             found = yield from read(call, key, None, for_update=True)
         else:

@@ -19,6 +19,8 @@ BATCH_COUNT = 128  # keys of one bulk call that reads values, whose sizes it can
 WRITES_COUNT = 512  # keys of one bulk call that writes: as many as a connection carries at a time
 TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
 TTL_MIN_S = 0.001
+# After these refusals of its write, an update reads again.
+BEGINS_AGAIN = ("conflict", "future-time")
 
 
 @final
@@ -87,7 +89,10 @@ class BaseCalls(Caller):
         """Return the TTL for the value that replaces *found* in an update. It keeps the expiry unless given a *ttl*."""
         if not found or (ttl is not None and not keep_ttl):
             return ttl
-        return None if found.expires is None else max(self.time_until(found.expires), TTL_MIN_S)
+        if found.expires is None:
+            return None
+        self.has_derived_ttl = True
+        return max(self.time_until(found.expires), TTL_MIN_S)
 
     def time_until(self, expires: float) -> float:
         """Return the seconds from now until a moment of the cluster's time."""

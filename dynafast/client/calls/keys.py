@@ -6,7 +6,7 @@ from typing import Any
 
 from dynafast._ext.client.arguments import as_key, as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
-from dynafast.client.calls.base import BaseCalls, CallSteps, Step, asked
+from dynafast.client.calls.base import BEGINS_AGAIN, BaseCalls, CallSteps, Step, asked
 from dynafast.client.calls.misses import may_delete_unread, unproven_miss
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import OverloadedError, RefusedError, UnavailableError
@@ -158,7 +158,7 @@ class KeyCalls(BaseCalls):
                     return (yield from self._writing(PutResult, key, new, found.context, options, None))
                 except RefusedError as error:
                     pause_s = self.random(CONFLICT_PAUSE_S)
-                    if error.code != "conflict" or not self.has_time(pause_s):
+                    if error.code not in BEGINS_AGAIN or not self.has_time(pause_s):
                         raise
                     yield Wait(self.after(pause_s), None)
         finally:
