@@ -29,6 +29,15 @@ class Takeovers:
         """Note that a node has become a replica of a partition."""
         self._open.setdefault(taker, {})[witnesses] = now_ns
 
+    def dismiss(self, witness: Peer) -> None:
+        """Stop relying on a witness that has given a partition away while it lagged. It may catch up without that."""
+        for taker, taken in self._open.items():
+            remaining: dict[frozenset[Peer], int] = {}
+            for witnesses, taken_ns in taken.items():
+                others = witnesses - {witness}
+                remaining[others] = max(taken_ns, remaining.get(others, taken_ns))
+            self._open[taker] = remaining
+
     def limit_ns(self, taker: Peer, now_ns: int) -> int:
         """Return up to when a node can speak for the partitions that it has taken."""
         return min(map(self._witnessed_ns, self._open.get(taker, ())), default=now_ns)
