@@ -56,16 +56,14 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         return [(key, restored[key]) for key, _ in items]
 
     def create_many(self, items: _Saved) -> Generator[Step, Any, list[tuple[bytes, Created | DynafastError]]]:
-        """Write the keys that have no value, also deleted ones. The client must have heard from a node.
+        """Write the atomic keys that have no value, also deleted ones. The client must have heard from a node.
 
-        A key that has these very values counts as "written", so that a call can be repeated. One with other values or
+        A key that has this very value counts as "written", so that a call can be repeated. One with another value or
         another expiry is "kept". One whose versions have expired is "left".
         """
         live = {key: self._unexpired(versions) for key, versions in items}
-        atomic = {key: versions[-1] for key, versions in live.items() if versions and key.startswith(ATOMIC_PREFIX)}
-        others = {key: versions for key, versions in live.items() if versions and key not in atomic}
+        atomic = {key: versions[-1] for key, versions in live.items() if versions}
         outcomes: dict[bytes, Created | DynafastError] = dict.fromkeys(live, "left")
-        outcomes.update((yield from self._create(others)))
         outcomes.update((yield from self._create_atomic(atomic)))
         _drop_advice(outcomes.values())
         return [(key, outcomes[key]) for key, _ in items]
@@ -73,23 +71,6 @@ class RestoreCalls(BulkCalls, AtomicCalls):
     def _unexpired(self, versions: Sequence[Version]) -> list[Version]:
         now = self._core.time
         return [version for version in versions if not version.end or to_ms(version.end - now) > 0]
-
-    def _create(self, wanted: dict[bytes, list[Version]]) -> Generator[Step, Any, dict[bytes, Created | DynafastError]]:
-        outcomes: dict[bytes, Created | DynafastError] = {}
-        outcomes.update((yield from self._restore(list(wanted.items()), origin=None, replace=False)))
-        refused = [key for key, outcome in outcomes.items() if outcome == "left"]
-        if not refused:
-            return outcomes
-        deleted = []
-        for key, found in zip(refused, (yield from self._get_all(refused, {}, None)), strict=True):
-            if isinstance(found, DynafastError):
-                outcomes[key] = found
-            elif found.versions:
-                outcomes[key] = "written" if self._are_same(found.versions, wanted[key]) else "kept"
-            else:
-                deleted.append((key, wanted[key]))
-        outcomes.update((yield from self._restore(deleted, origin=None, replace=True)))
-        return outcomes
 
     def _create_atomic(
         self, wanted: dict[bytes, Version]
@@ -106,25 +87,18 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 if isinstance(state, DynafastError):
                     outcomes[key] = "kept" if is_wrong_type(state) else state
                     continue
-                value, version, end, _ = state
+                value, _, end, _ = state
                 # If the value has expired or was deleted just now, the key stays "left".
                 if value is not None:
-                    found = Version(0, 0, version, b"", value, end)
-                    outcomes[key] = "written" if self._are_same([found], [wanted[key]]) else "kept"
+                    outcomes[key] = "written" if self._is_same(value, end, wanted[key]) else "kept"
         return outcomes
 
-    def _are_same(self, found: Sequence[Version], wanted: Sequence[Version]) -> bool:
-        """Whether two sets of siblings have the same values, with about the same expiries."""
-        if len(found) != len(wanted):
-            return False
+    def _is_same(self, value: bytes, end: int, wanted: Version) -> bool:
+        """Whether a stored value is the wanted one, with about the same expiry."""
         # A write shortens a TTL that exceeds the limit, so all expiries that are decades away count as equal.
         latest_ms = to_ms(self._core.time) + TTL_MAX_MS // 2
-        ours = sorted((one.value, min(to_ms(one.end), latest_ms)) for one in found)
-        theirs = sorted((one.value, min(to_ms(one.end), latest_ms)) for one in wanted)
-        return all(
-            value == other and abs(end_ms - other_ms) <= EXPIRY_TOLERANCE_MS
-            for (value, end_ms), (other, other_ms) in zip(ours, theirs, strict=True)
-        )
+        difference_ms = min(to_ms(end), latest_ms) - min(to_ms(wanted.end), latest_ms)
+        return value == wanted.value and abs(difference_ms) <= EXPIRY_TOLERANCE_MS
 
     def _restore(
         self, items: Sequence[tuple[bytes, Sequence[Version]]], *, origin: bytes | None, replace: bool
