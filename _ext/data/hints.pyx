@@ -44,6 +44,7 @@ cdef class Hints:
         self.journal = journal
         self.disk = records.disk
         self.bytes_max = bytes_max
+        self.is_open = True
         self.pending = {}
         for page in walk(self.disk, _HINTS, b"", None, limit=1000):
             for key, value in page:
@@ -53,7 +54,8 @@ cdef class Hints:
         """Write *record* with a new hint for *target*, unless that is 0. All its hints then count with its new size.
 
         Raises:
-            HintsFullError: the record has too many hints, or those for *target* too many bytes; nothing was written.
+            HintsFullError: the record has too many hints, those for *target* have too many bytes, or this node takes
+                none yet. Nothing was written.
         """
         cdef Local after = local[0]
         cdef bytes data, id = node_id(target)
@@ -61,6 +63,8 @@ cdef class Hints:
         cdef list before, targets = [node_id(local.hints[i]) for i in range(local.hint_count)]
         before = [(other, _counted_size(self.disk, other + object_key)) for other in targets]
         if target:
+            if not self.is_open:
+                raise HintsFullError("this node takes no hints until half of the members know that it has joined")
             if after.hint_count == HINTS_MAX:
                 raise HintsFullError(f"the record already has hints for {HINTS_MAX} nodes")
             after.hints[after.hint_count] = target

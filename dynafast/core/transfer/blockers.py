@@ -9,6 +9,7 @@ from collections.abc import Collection
 
 from dynafast._ext.request.view import Peer
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership.introduction import UNKNOWN
 from dynafast.core.transfer.claim import consenters
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.scheduler import Step, Transfer
@@ -58,6 +59,8 @@ class Blockers:
     def _awaited(self, transfer: Transfer, down: set[bytes]) -> set[bytes]:
         """Return the members among those that are *down* for which the next step of a transfer waits."""
         cluster, partition = self._cluster, transfer.partition
+        if transfer.reason == UNKNOWN:
+            return down
         if transfer.donors:
             return down & {transfer.donors[0]}
         givers = {owner.node for owner in cluster.seats.moving.get(partition, {}).values()}

@@ -3,6 +3,7 @@
 The transfer of one partition to this node has these steps:
 
 1. Clear the partition's range. Leftover records there belong to no seat, transfer or hint, and must not be merged.
+   A joining node waits with this until the members know it (`dynafast.core.membership.introduction`).
 2. Stream the partition, with a durable cursor, from nodes that serve it (`dynafast.core.transfer.stream`).
 3. Compare Merkle trees with such a node, and pull what differs, until little is left.
 4. Ask an owner for a seat. The owner stops serving the seat before it responds.
@@ -23,6 +24,7 @@ from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership.introduction import Introduction
 from dynafast.core.transfer.blockers import Blockers
 from dynafast.core.transfer.copying import Copying
 from dynafast.core.transfer.needs import Needs
@@ -141,7 +143,7 @@ class TransferReceiver(BackgroundTask):
 
         The second case needs half of the members to be reachable. Otherwise this node has more likely been cut off.
         """
-        if not self.cluster.is_current:
+        if not self.cluster.is_current or not self.runner.component(Introduction).is_done:
             return False
         if not self._transfers:
             return True

@@ -6,6 +6,7 @@ from typing import Any
 
 from dynafast.core.cluster import state
 from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.core.membership.introduction import Introduction
 from dynafast.core.membership.milestones import Milestones
 from dynafast.messages import TimeReport
 from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
@@ -46,6 +47,11 @@ BUGS = {
     ),
     "only-verified-peers-vouch": Bug(
         "region-vouches-for-a-latecomer", ("any-hosts-serve",), around(Timekeeper, "report", _without_vouched)
+    ),
+    "copy-before-known": Bug(
+        "only-a-lost-member-knows-a-new-node",
+        ("collected-safely", "no-value-back", "delete-holds", *expecting("stays deleted")),
+        instead(Introduction, "_is_known", lambda _: True),
     ),
     "writes-leave-no-milestone": Bug(
         "snapshot-before-a-write", ("copy-is-known",), instead(Milestones, "tick", nothing)

@@ -4,7 +4,7 @@ from dynafast.core.cluster.versions import MILESTONE
 from dynafast.protocol import Op
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.belonging import watch_apart
-from dynafast.sim.faults.operators import told
+from dynafast.sim.faults.operators import enter, told
 from dynafast.sim.faults.snapshots import SnapshotWatch
 from dynafast.sim.machines.disk import Disk
 from dynafast.sim.machines.host import Host
@@ -59,6 +59,30 @@ def region_vouches_for_a_latecomer(cluster: ScenarioCluster) -> None:
     cluster.wait(2 * STARTED_S)
     cluster.sim.faulty = False
     cluster.put(late, KEY, b"value")
+
+
+@shaped(nodes=4)
+def only_a_lost_member_knows_a_new_node(cluster: ScenarioCluster) -> None:
+    """A node joins through a member that is cut off, and is then removed. GC goes on, and the new node returns."""
+    keys = [cluster.key_in(partition) for partition in range(cluster.sim.options.partitions)]
+    seed, *others = cluster.hosts
+    for key in keys:
+        cluster.put(seed, key, b"private", w=3)
+    cluster.cut_off([seed])
+    new = cluster.sim.make_host()
+    cluster.part([new], others)
+    cluster.sim.begin_change(new)
+    enter(cluster.sim, new, None, change=new)
+    cluster.until(lambda: new in cluster.hosts, "the member admits the new node")
+    cluster.wait(STARTED_S)
+    cluster.bury(seed, at=others[0], after_s=NOTICED_S)
+    cluster.wait(2 * NOTICED_S)
+    for key in keys:
+        cluster.delete(others[0], key)
+    cluster.until(lambda: not any(cluster.stores(one, key) for one in others for key in keys), "GC has run")
+    cluster.unite()
+    cluster.rest()
+    cluster.expect(not any(cluster.get(new, key, r=3).values for key in keys), "each key stays deleted")
 
 
 def snapshot_before_a_collection(cluster: ScenarioCluster) -> None:

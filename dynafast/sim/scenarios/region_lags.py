@@ -31,7 +31,11 @@ def _without_regions(report: Function, lag: RegionLag, to: object) -> dict[str, 
 
 
 def _expect_small_lag(cluster: ScenarioCluster, host: Host) -> None:
-    cluster.until(lambda: cluster.ok(host, Op.STATUS, None)["regions"][WEST]["lag_seconds"] < 2, "the lag ends")
+    def is_small() -> bool:
+        lag_s = cluster.ok(host, Op.STATUS, None)["regions"][WEST]["lag_seconds"]
+        return lag_s is not None and lag_s < 2
+
+    cluster.until(is_small, "the lag ends")
 
 
 @two_regions
