@@ -592,10 +592,10 @@ cdef class Core:
                 return                  # the response may be behind others on a narrow link
             self.ring_ticket.link.recall(self.ring_ticket)
             self.ring_ticket = None
+        self.ring_asked_at = now        # before `choose`, which may give up a silent connection, and so come back here
         address = self.choose(None, (self.suspect,), False) if self.suspect is not None else None
         address = address or self.choose(None, (), True)
         if address is not None:
-            self.ring_asked_at = now
             self.ring_ticket = self.send(address, Request(Op.RING, (None,)), now + RING_TIMEOUT_S, None)
 
     # ---- inside

@@ -123,6 +123,14 @@ def test_an_update_leaves_its_node_only_once_the_other_nodes_suspect_it(world):
     assert took_s(world, lambda: world.update(lambda _: b"w", b"new")) < 0.01
 
 
+def test_an_update_at_a_silent_node_ends_as_uncertain_if_no_witness_is_left(world):
+    freeze(world, 0)
+    for number in (1, 2):
+        world.later(lambda number=number: world.kill(number), 0.5)
+    with pytest.raises(WriteUncertainError):
+        world.update(lambda _: b"v", b"new", timeout=60)
+
+
 SPLIT = Fail("unavailable", {"cut_off": 2, "cut_off_ms": 10_000})
 
 
