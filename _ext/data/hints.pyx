@@ -54,8 +54,8 @@ cdef class Hints:
         """Write *record* with a new hint for *target*, unless that is 0. All its hints then count with its new size.
 
         Raises:
-            HintsFullError: the record has too many hints, those for *target* have too many bytes, or this node takes
-                none yet. Nothing was written.
+            HintsFullError: the record has too many hints, those for *target* have too many bytes, or it has an earlier
+                value before this node `is_open`. Nothing was written.
         """
         cdef Local after = local[0]
         cdef bytes data, id = node_id(target)
@@ -63,8 +63,8 @@ cdef class Hints:
         cdef list before, targets = [node_id(local.hints[i]) for i in range(local.hint_count)]
         before = [(other, _counted_size(self.disk, other + object_key)) for other in targets]
         if target:
-            if not self.is_open:
-                raise HintsFullError("this node takes no hints until half of the members know that it has joined")
+            if not self.is_open and (record.dot_count > 1 or (record.dot_count and record.dots[0].touched)):
+                raise HintsFullError("this node keeps no earlier values until half of the members have heard of it")
             if after.hint_count == HINTS_MAX:
                 raise HintsFullError(f"the record already has hints for {HINTS_MAX} nodes")
             after.hints[after.hint_count] = target

@@ -1,8 +1,11 @@
-"""A joining node stores no record until half of the voting members have its entry on disk.
+"""A joining node copies no data until half of the voting members have its entry on disk.
 
 Garbage collection (GC) waits for every member, but only for those that the members know. Suppose that the only member
 which knew of a new node loses power, or is removed. GC then goes on without the new node, and whatever that node has
 copied would return with it, although it was deleted meanwhile.
+
+Any W hosts must stay writable, so the node still takes the hint of a new write. It refuses one that brings an earlier
+value along, as a sibling or by a touch.
 """
 
 from functools import partial
@@ -23,7 +26,7 @@ class Introduction(BackgroundTask):
     """Sends the entry of a joining node to the members, and counts those that have synced it.
 
     Attributes:
-        is_done: whether this node may store records. It stays `joining` until then.
+        is_done: whether this node may copy data. It stays `joining` until then.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:

@@ -19,6 +19,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import MESSAGE_BYTES_MAX
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.gc.by_key import KeyCollection
+from dynafast.core.membership.introduction import UNKNOWN, Introduction
 from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.offers import Offers, Verdict
 from dynafast.core.repair.pieces import Range, pieces_response
@@ -145,6 +146,8 @@ class SyncServer(RequestHandler):
         rows = [(target, key, decoded(data)) for target, key, data in request.hints]
         if self.runner.requests.draining:
             raise RefusedError("this node is shutting down and accepts no more hints", code="stopping")
+        if not self.runner.component(Introduction).is_done:
+            raise RefusedError(UNKNOWN, code="change-in-progress")
         self._check_epoch(request.epoch)
         kept = [self._keep(target, key, record) for target, key, record in rows]
         self.runner.when_synced(lambda: request.reply(connection, id, kept))

@@ -37,6 +37,12 @@ def _without_reserve(**given: Any) -> Batch:
     return replace(Batch(**given), frees_space=False)
 
 
+def _taking_all_hints(count: Function, introduction: Introduction) -> None:
+    count(introduction)
+    introduction.cluster.replica.hints.is_open = True
+
+
+REVIVED = ("collected-safely", "no-value-back", "delete-holds", *expecting("stays deleted"))
 UNVOUCHED = ("serves-only-if-vouched",)
 BUGS = {
     "serve-unvouched": Bug(
@@ -49,9 +55,10 @@ BUGS = {
         "region-vouches-for-a-latecomer", ("any-hosts-serve",), around(Timekeeper, "report", _without_vouched)
     ),
     "copy-before-known": Bug(
-        "only-a-lost-member-knows-a-new-node",
-        ("collected-safely", "no-value-back", "delete-holds", *expecting("stays deleted")),
-        instead(Introduction, "_is_known", lambda _: True),
+        "only-a-lost-member-knows-a-new-node", REVIVED, instead(Introduction, "_is_known", lambda _: True)
+    ),
+    "sibling-before-known": Bug(
+        "only-a-lost-member-knows-a-new-node", REVIVED, around(Introduction, "_count", _taking_all_hints)
     ),
     "writes-leave-no-milestone": Bug(
         "snapshot-before-a-write", ("copy-is-known",), instead(Milestones, "tick", nothing)

@@ -4,6 +4,7 @@ from dynafast.core.cluster.versions import MILESTONE
 from dynafast.protocol import Op
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.belonging import watch_apart
+from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.faults.operators import enter, told
 from dynafast.sim.faults.snapshots import SnapshotWatch
 from dynafast.sim.machines.disk import Disk
@@ -75,14 +76,16 @@ def only_a_lost_member_knows_a_new_node(cluster: ScenarioCluster) -> None:
     enter(cluster.sim, new, None, change=new)
     cluster.until(lambda: new in cluster.hosts, "the member admits the new node")
     cluster.wait(STARTED_S)
+    cluster.put(seed, b"fresh", b"order")
+    stored = next(key for key in keys if cluster.stores(seed, key))
+    cluster.history(stored).begin_write(bytes(16), b"blind", NOTHING, overwrite=False, client="story")
+    cluster.ask(seed, Op.PUT, stored, b"blind", None, bytes(16), None)
     cluster.bury(seed, at=others[0], after_s=NOTICED_S)
     cluster.wait(2 * NOTICED_S)
     for key in keys:
         cluster.delete(others[0], key)
     cluster.until(lambda: not any(cluster.stores(one, key) for one in others for key in keys), "GC has run")
-    cluster.unite()
-    cluster.rest()
-    cluster.expect(not any(cluster.get(new, key, r=3).values for key in keys), "each key stays deleted")
+    cluster.expect(b"private" not in cluster.outcome(*keys), "the old value stays deleted")
 
 
 def snapshot_before_a_collection(cluster: ScenarioCluster) -> None:
