@@ -6,6 +6,9 @@ of the partition, the claimant compares its records with every node that keeps a
 seat, with k one higher. From its consent on, a node no longer counts the removed node in quorums. So the claimant finds
 every write that the removed node has acknowledged together with a node that consents.
 
+The claimant's own consent counts too: it takes no seat that it has promised to a rival. Otherwise two nodes that only
+need each other's consent could both take it.
+
 With a primary region, the seats of the same region are usually enough (`seats_to_consult`).
 
 Two other seats are claimed in the same way. If a node is removed before it takes a seat that it was given, the giver
@@ -61,6 +64,11 @@ class Claim(BackgroundTask):
     def granted(self, partition: int) -> bool:
         """Whether another node claims a seat of *partition* with this node's consent."""
         return any((partition, seat) in self._grants for seat in range(self.cluster.facts.replicas))
+
+    def is_promised(self, seat: Seat) -> bool:
+        """Whether another node may still take *seat* with this node's consent."""
+        place = (seat.partition, seat.seat)
+        return place in self._grants and not self._over(place, *self._grants[place])
 
     def tick(self, now_ns: int) -> None:
         """Forget the consents to claims that have ended."""

@@ -16,7 +16,7 @@ from dynafast.core.cluster.seats import Seat
 from dynafast.core.feed.sources import StandIn
 from dynafast.core.membership.reachability import is_unreached
 from dynafast.core.repair.corrupt_records import CorruptionRepair
-from dynafast.core.transfer.claim import CONSENT_NS, Asked, WaitError, asked_for, claim
+from dynafast.core.transfer.claim import CONSENT_NS, Asked, Claim, WaitError, asked_for, claim
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.scheduler import Scheduler, Step, Transfer
 from dynafast.errors import InvariantViolation, StoreError
@@ -147,6 +147,9 @@ class Seating:
         for transfer in transfers:
             if transfer.seat is None or self._cluster.seats.is_taken(transfer.seat):
                 transfer.restart()
+            elif transfer.giver is None and self._runner.component(Claim).is_promised(transfer.seat):
+                transfer.restart()
+                transfer.back_off("another node claims the seat too", self._runner.now_ns)
             elif transfer.giver is None and self._runner.now_ns - transfer.consent_ns > CONSENT_NS:
                 transfer.finish(Step.SERVE)
             elif transfer.donors or self._cluster.replica.mode(transfer.partition) == MODE_NONE:

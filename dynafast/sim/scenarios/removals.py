@@ -1,5 +1,11 @@
 """Scenarios around removals. In most, a removed node is told of its removal, and later starts while nobody responds."""
 
+from unittest.mock import patch
+
+from dynafast.core.cluster.seats import Seat
+from dynafast.core.transfer.needs import Needs
+from dynafast.core.transfer.seating import Seating
+from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
@@ -53,6 +59,23 @@ def removal_right_after_another(cluster: ScenarioCluster) -> None:
         cluster.expect(outcome == "would-lose", f"the second removal is refused, not {outcome}")
         cluster.start(second)
     expect_outcome(cluster, b"order")
+
+
+@shaped(nodes=3)
+def last_two_members_claim_the_same_seats(cluster: ScenarioCluster) -> None:
+    """For a while, each takes itself for the heir of a removed node. Each needs only the consent of the other."""
+    removed, *rivals = cluster.hosts
+    cluster.put(removed, KEY, b"order", w=3)
+    with patch.object(Needs, "_inherited", _first_unserved):
+        with patch.object(Seating, "_write", side_effect=StoreError("both wait before their last step")):
+            cluster.bury(removed, at=rivals[0], after_s=NOTICED_S, accept_loss=True)
+            cluster.wait(3)
+        cluster.wait(1)
+    expect_outcome(cluster, b"order")
+
+
+def _first_unserved(_needs: Needs, partition: int, unserved: dict[int, int]) -> Seat | None:
+    return next((Seat(partition, seat, k + 1) for seat, k in unserved.items()), None)
 
 
 def _start_after_removal(cluster: ScenarioCluster) -> Host:
