@@ -1,4 +1,4 @@
-"""A joining node copies no data until half of the voting members have its entry on disk.
+"""A joining node copies no data, and admits no other node, until half of the voting members have its entry on disk.
 
 Garbage collection (GC) waits for every member, but only for those that the members know. Suppose that the only member
 which knew of a new node loses power, or is removed. GC then goes on without the new node, and whatever that node has

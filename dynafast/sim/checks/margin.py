@@ -24,11 +24,11 @@ from dynafast.sim.checks.expiry import ExpiryWatch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import covers, dots_of, lacks, live_dots, states, values_of
 from dynafast.sim.checks.losses import context_of
-from dynafast.sim.checks.ownership import ENTRY, Ownership, entry_in, own_entry, seats_in, synced_epoch
+from dynafast.sim.checks.ownership import Ownership, entry_in, own_entry, seats_in, synced_epoch
 from dynafast.sim.checks.votes import VoteWatch
 from dynafast.sim.checks.writes import Dot
 from dynafast.sim.machines.cluster import SimulatedCluster
-from dynafast.sim.machines.disk import hinted_for, record_of, stored_as
+from dynafast.sim.machines.disk import ENTRY, hinted_for, record_of, stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.traffic import Served
 from dynafast.storage.interface import Family, partition_range

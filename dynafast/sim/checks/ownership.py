@@ -9,11 +9,11 @@ from dynafast.core.cluster.seats import unpack
 from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import PARTITIONS_MAX_COUNT
 from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.disk import ENTRY
 from dynafast.sim.machines.host import Host
 from dynafast.storage.interface import Family
 
-ENTRY = b"entry/"  # followed by a node's id: where a data directory keeps that member's entry
-EPOCH = b"round"  # where it keeps the GC epoch
+EPOCH = b"round"  # where a data directory keeps the GC epoch
 
 SeatRows = dict[int, frozenset[int]]  # partition -> the numbers of some of its seats
 

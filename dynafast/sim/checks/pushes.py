@@ -16,9 +16,9 @@ from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import live_dots, states
 from dynafast.sim.checks.losses import context_of
-from dynafast.sim.checks.ownership import ENTRY, Ownership, own_seats, seats_in
+from dynafast.sim.checks.ownership import Ownership, own_seats, seats_in
 from dynafast.sim.machines.cluster import SimulatedCluster
-from dynafast.sim.machines.disk import record_of, stored_as
+from dynafast.sim.machines.disk import ENTRY, record_of, stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.traffic import Served
 from dynafast.storage.interface import Family

@@ -13,9 +13,10 @@ from dynafast._ext.states import StatePage
 from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_parts, partition_at
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.holdings import rests
-from dynafast.sim.checks.ownership import ENTRY, own_seats
+from dynafast.sim.checks.ownership import own_seats
 from dynafast.sim.checks.pages import PAGES, partitions_read, regions_read, seats_to_read, voting_regions
 from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.disk import ENTRY
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.traffic import Served
 

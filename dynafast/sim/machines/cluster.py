@@ -15,7 +15,7 @@ from dynafast.sim.checks.clocks import NEVER, ClockWatch
 from dynafast.sim.checks.history import KeyHistory, Kind, ViolationError
 from dynafast.sim.checks.losses import Cause, Loss, Restore
 from dynafast.sim.checks.seats import Row, SeatWatch
-from dynafast.sim.machines.disk import Disk, record_of, stored_as
+from dynafast.sim.machines.disk import ENTRY, Disk, record_of, stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import REGIONS, Network
 from dynafast.sim.machines.traffic import Traffic
@@ -178,7 +178,14 @@ class SimulatedCluster:
     def restart(self, host: Host) -> None:
         """Start a process that is down, if its machine still belongs to the cluster."""
         if host in self.hosts and not host.doomed:
+            if not host.up and self._is_stranded(host):
+                host.seeds = [other.address for other in self.hosts if other is not host]
             host.start()
+
+    def _is_stranded(self, host: Host) -> bool:
+        """Whether all members that a machine's disk lists have gone, so that its operator must pass ``--join``."""
+        others = [other for other in self.hosts if other is not host]
+        return not any(host.disk.last_written(Family.META, ENTRY + other.id) for other in others)
 
     def lose_records(self, host: Host, keys: list[KeyHistory] | None = None) -> None:
         """Note that a machine is about to lose its records of *keys* (None: of all), or that they count no more."""

@@ -19,6 +19,7 @@ from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import ON_DISK, Batch, CorruptFile, Family, Place, Until, object_key
 from dynafast.storage.memory import MemoryStore
 
+ENTRY = b"entry/"  # followed by a node's id: where a data directory keeps that member's entry
 _LOCAL_SIZE = 25  # actor, boot, counter, number of hints; then come the ids of the hints' targets, and the record
 
 
