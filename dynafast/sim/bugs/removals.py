@@ -5,7 +5,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.core.node import Node
 from dynafast.core.transfer.claim import Claim
-from dynafast.sim.bugs.patches import Bug, during, instead, nothing, showing
+from dynafast.sim.bugs.patches import Bug, during, expecting, instead, nothing, showing
 
 UNSAVED = instead(identity, "save_removal", nothing)
 
@@ -15,7 +15,9 @@ BUGS = {
     "save-removal-only-at-exit": lost("power-cut-after-hearing-of-a-removal", during(ClusterState, "end", UNSAVED)),
     "save-removal-only-once": lost("removal-heard-with-a-full-disk", during(Node, "close", UNSAVED)),
     "take-promised-seat": Bug(
-        "last-two-members-claim-the-same-seats", ("one-owner",), instead(Claim, "is_promised", nothing)
+        "last-two-members-claim-the-same-seats",
+        ("one-owner", *expecting("has one owner")),
+        instead(Claim, "is_promised", nothing),
     ),
     "remove-with-stale-view": Bug(
         "removal-right-after-another",

@@ -70,7 +70,12 @@ def last_two_members_claim_the_same_seats(cluster: ScenarioCluster) -> None:
         with patch.object(Seating, "_write", side_effect=StoreError("both wait before their last step")):
             cluster.bury(removed, at=rivals[0], after_s=NOTICED_S, accept_loss=True)
             cluster.wait(3)
-        cluster.wait(1)
+        for _ in range(1000):
+            cluster.wait(0.001)
+            ours, theirs = ({seat[:2] for seat in host.node.cluster.own_seats()} for host in rivals)
+            cluster.expect(ours.isdisjoint(theirs), "each seat has one owner")
+    cluster.until(lambda: not any(host.node.cluster.seats.lost for host in rivals), "the heirs take the seats")
+    cluster.grow()
     expect_outcome(cluster, b"order")
 
 
