@@ -1,7 +1,7 @@
 """A joining node copies no data, and admits no other node, until half of the voting members have its entry on disk.
 
 Garbage collection (GC) waits for every member, but only for those that the members know. Suppose that the only member
-which knew of a new node loses power, or is removed. GC then goes on without the new node, and whatever that node has
+which knew of a new node loses power, or is removed. GC then continues without the new node, and whatever it has
 copied would return with it, although it was deleted meanwhile.
 
 Any W hosts must stay writable, so the node still takes the hint of a new write. It refuses one that brings an earlier

@@ -64,7 +64,7 @@ def region_vouches_for_a_latecomer(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=4)
 def only_a_lost_member_knows_a_new_node(cluster: ScenarioCluster) -> None:
-    """A node joins through a member that is cut off, and is then removed. GC goes on, and the new node returns."""
+    """A node joins through a member that is cut off, and is then removed. GC continues, and the new node returns."""
     keys = [cluster.key_in(partition) for partition in range(cluster.sim.options.partitions)]
     seed, *others = cluster.hosts
     for key in keys:
@@ -78,7 +78,7 @@ def only_a_lost_member_knows_a_new_node(cluster: ScenarioCluster) -> None:
     cluster.wait(STARTED_S)
     cluster.put(seed, b"fresh", b"order")
     stored = next(key for key in keys if cluster.stores(seed, key))
-    cluster.history(stored).begin_write(bytes(16), b"blind", NOTHING, overwrite=False, client="story")
+    cluster.history(stored).begin_write(bytes(16), b"blind", NOTHING, overwrite=False, client="blind")
     cluster.ask(seed, Op.PUT, stored, b"blind", None, bytes(16), None)
     cluster.bury(seed, at=others[0], after_s=NOTICED_S)
     cluster.wait(2 * NOTICED_S)
