@@ -60,11 +60,18 @@ def dots_of(key: bytes, record: Record) -> list[Dot]:
 
 
 def values_of(key: bytes, record: Record) -> dict[Dot, int]:
-    """Return the versions of a record that have a value, each with its expiry; 0: it has none."""
+    """Return the versions of a record that have a value, each with its expiry; 0: it has none.
+
+    A retried write can have several versions. Those that have missed its latest touch do not count.
+    """
     if is_atomic_key(key):
         return {record.versions[0][:2]: register_of(record).end} if holds_value(record) else {}
-    rows = zip(record.versions, record.expiries, strict=True)
-    return {row[:2]: end for row, end in rows if row[4] is not None}
+    rows = list(zip(record.versions, record.expiries, (marks[2] for marks in record.marks), strict=True))
+    return {
+        row[:2]: end
+        for row, end, touched in rows
+        if row[4] is not None and not any(other[3] == row[3] and later > touched for other, _, later in rows)
+    }
 
 
 def live_dots(key: bytes, record: Record, now: int) -> list[Dot]:
