@@ -3,6 +3,7 @@
 import pytest
 
 from dynafast.core.cluster import identity
+from dynafast.core.membership.introduction import Introduction
 from dynafast.core.membership.member_changes import MemberChanges
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import HASH_NAME, Op
@@ -56,6 +57,7 @@ def test_a_corrupt_record_does_not_keep_the_new_seats_vacant():
 def test_a_region_is_not_ready_and_has_no_lag_until_it_can_serve_every_partition():
     cluster, eu, _ = grown(in_us=0)
     far = cluster.add("far", zone="us")
+    cluster.run_until(lambda: far.node.runner.component(Introduction).is_done)
     for giver in eu[1:]:
         pause(cluster, giver)
     eu[0].node.runner.component(MemberChanges).is_surely_member = lambda: True

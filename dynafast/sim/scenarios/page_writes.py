@@ -89,7 +89,7 @@ def power_cut_within_a_page(pair: Pair) -> None:
 def page_at_a_replica_without_a_write(pair: Pair) -> None:
     """Each replica in turn has missed a write when a page arrives. The applied state replaces that write too."""
     # The client chooses its coordinator at random, and the replica that responds first must be the one that lags.
-    for host in 4 * pair.at(pair.target).hosts:
+    for host in 8 * pair.at(pair.target).hosts:
         host.disk.full = True
         pair.write(pair.target, b"missed")
         host.disk.full = False
