@@ -142,5 +142,6 @@ def test_what_is_readable_of_a_last_copy_is_exported(tmp_path: Path, offset: int
     with Cluster(nodes=1, partitions=8) as cluster, cluster.client() as client:
         imported = run(cluster, "import", tmp_path / "a.dyn")
         assert (imported.returncode, "--accept incomplete" in imported.stderr) == (4, True)
-        assert set(client.scan()) == saved
+        # Within a corrupt partition, each export keeps what its pages happened to reach.
+        assert {key for key in keys if partition_at(position_of(key), 8) not in lost} <= set(client.scan()) < keys
         assert run(cluster, "import", tmp_path / "a.dyn", "--accept", "incomplete").returncode == 0

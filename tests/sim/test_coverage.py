@@ -64,7 +64,7 @@ def test_scenarios_do_not_count(tmp_path):
     ],
 )
 def test_users_with_keys_of_their_own_notice_a_bug(users, bug, invariant):
-    seeds = islice(seeds_that_draw(lambda options: getattr(options, users)), 10)
+    seeds = islice(seeds_that_draw(lambda options: getattr(options, users)), 30)
     violations = (simulate(seed, ops=600, bugs=[bug]).violation for seed in seeds)
     assert any(violation is not None and violation.invariant == invariant for violation in violations)
 

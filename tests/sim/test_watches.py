@@ -105,6 +105,7 @@ def poll_amid_writes():
 
 def ask_horizon():
     stage = watched(nodes=3, latency_us=5000)
+    stage.wait(2)  # until no entry is on its way
     assert stage.ok(stage.hosts[0], Op.HORIZON)["time_ms"]
 
 

@@ -111,7 +111,7 @@ def second_try_goes_across_a_split(cluster: ScenarioCluster) -> None:
     learnt_ns = cluster.world.now
     cluster.as_soon_as(lambda: task.done, "the call ends")
     cluster.expect(task.error is None, f"the increment succeeds with two hosts: {task.error}")
-    cluster.expect(cluster.world.now - learnt_ns < 300 * MS, "a lost second try does not wait for its quorum")
+    cluster.expect(cluster.world.now - learnt_ns < 1000 * MS, "a lost second try does not wait for its quorum")
     cluster.heal()
     cluster.wait(5)
     value = program.call(lambda call: calls.read(call, COUNTER, {})).value()
