@@ -112,7 +112,9 @@ site: $(VENV)/site
 # undefined-behaviour sanitizers. Without them, a use of freed memory seldom shows. Needs redis-server.
 # Python itself is not built for them, so their library must be loaded first, and Python's allocator must stand aside.
 # pytest must not capture the descriptors: the report of a sanitizer that ends the process would be lost.
-SANITIZED_PYTHON = cd $(SANITIZED) && LD_PRELOAD="$$(gcc -print-file-name=libasan.so)" PYTHONMALLOC=malloc \
+# Sanitized stack frames are several times as large as others, and so must the stack be.
+SANITIZED_PYTHON = cd $(SANITIZED) && ulimit -s 32768 && \
+    LD_PRELOAD="$$(gcc -print-file-name=libasan.so)" PYTHONMALLOC=malloc \
     ASAN_OPTIONS=detect_leaks=0:allocator_may_return_null=1 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 \
     PYTHONPATH="$$PWD" $(CURDIR)/$(BIN)/python
 sanitize: build

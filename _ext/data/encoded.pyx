@@ -151,12 +151,13 @@ cdef class Encoded:
         """
         cdef const uint8_t *table[SLOTS]
         cdef const uint8_t *at = self.start
-        cdef const uint8_t *head = <const uint8_t *>PyBytes_AS_STRING(self.data) + 1
+        cdef const uint8_t *head
         cdef Py_ssize_t width = 2 if self.has_values else 1
         cdef Py_ssize_t index
         cdef Cursor content
         if not 0 < self.count <= SLOTS // 2:
             return False
+        head = <const uint8_t *>PyBytes_AS_STRING(self.data) + 1
         if not _is_shortest(head, at, width * self.count + self.has_scores):
             return False
         memset(table, 0, sizeof(table))
