@@ -17,6 +17,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op, partition_at
 from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation, known_at
 from dynafast.sim.checks.history import KeyHistory, ViolationError
+from dynafast.sim.checks.ownership import own_seats
 from dynafast.sim.checks.writes import Dot, Write
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import Disk, bare, record_of, stored_as
@@ -80,15 +81,24 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
     if missing <= 0:
         excuses.granted(next(why for name, why in lost.items() if name not in durable))
         return
-    moved = excuses.for_missing_hints(sim, history, write, replicas) if missing <= fallbacks else None
+    # A replica that has handed its seat over since has dropped its copy, as a fallback does. The taker may have one.
+    seatless = {host.name for host in sim.every_host if not own_seats(host, sim.partition(history.key))}
+    handed_over = (_reached_by(history, write) - present) & seatless
+    may_miss = max(fallbacks, len(handed_over))
+    moved = excuses.for_missing_hints(sim, history, write, replicas) if missing <= may_miss else None
     if not excuses.granted(moved or excuses.for_collected_copies(history, write)):
         found = f"{len(present)} disks have it, {len(durable)} synced"
         raise ViolationError("receipts-true", f"w{write.index} was acknowledged with {receipt}; {found}", history)
 
 
+def _reached_by(history: KeyHistory, write: Write) -> set[str]:
+    """Return the names of the machines that have ever had a write."""
+    return {name for name, had in history.reached.items() if any(had.get(actor, 0) >= n for actor, n in write.dots)}
+
+
 def _check_second_region(sim: SimulatedCluster, history: KeyHistory, write: Write, present: set[str]) -> None:
     """Check that a write with a quorum above N has reached two regions."""
-    had = {name for name, had in history.reached.items() if any(had.get(actor, 0) >= n for actor, n in write.dots)}
+    had = _reached_by(history, write)
     is_over = excuses.for_collected_copies(history, write) is not None
     if len({host.region for host in sim.every_host if host.name in present | had}) < 2 and not is_over:
         raise ViolationError("quorum-met", f"w{write.index} has w={write.quorum}, but is in one region", history)
