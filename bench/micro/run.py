@@ -25,6 +25,8 @@ def run(arguments: list[str]) -> int:
     gate = "--gate" in arguments
     arguments = [argument for argument in arguments if argument != "--gate"]
     options = ["-q", "--no-header", str(HERE / "test_micro.py"), *arguments]
+    # After `make wheels`, the checkout's metadata lists this package. pytest would rewrite it, but it is imported.
+    options += ["-W", "ignore::pytest.PytestAssertRewriteWarning"]
     if "--benchmark-disable" in arguments:
         return int(pytest.main(options))
     with tempfile.TemporaryDirectory() as folder:
