@@ -211,13 +211,18 @@ def for_collected_copies(history: KeyHistory, write: Write) -> Excuse | None:
     return None
 
 
+def reached_by(history: KeyHistory, write: Write) -> set[str]:
+    """Return the names of the machines that have ever had a write."""
+    return {name for name, had in history.reached.items() if any(had.get(actor, 0) >= n for actor, n in write.dots)}
+
+
 def for_missing_hints(sim: SimulatedCluster, history: KeyHistory, write: Write, replicas: int) -> Excuse | None:
     """Excuse that the fallbacks' copies are missing, if as many disks have had the write as its receipt has *replicas*.
 
     A hint for a node that has gone is delivered to its successors, which the receipt may have counted already. So the
     key's partition must have changed hands while the write was in flight.
     """
-    had = sum(any(had.get(actor, 0) >= counter for actor, counter in write.dots) for had in history.reached.values())
+    had = len(reached_by(history, write))
     has_moved = sim.seats.has_moved(sim.partition(history.key), write.started_ns)
     return Excuse.MOVED_HINT if has_moved and had >= replicas else None
 

@@ -83,7 +83,7 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
         return
     # A replica that has handed its seat over since has dropped its copy, as a fallback does. The taker may have one.
     seatless = {host.name for host in sim.every_host if not own_seats(host, sim.partition(history.key))}
-    handed_over = (_reached_by(history, write) - present) & seatless
+    handed_over = (excuses.reached_by(history, write) - present) & seatless
     may_miss = max(fallbacks, len(handed_over))
     moved = excuses.for_missing_hints(sim, history, write, replicas) if missing <= may_miss else None
     if not excuses.granted(moved or excuses.for_collected_copies(history, write)):
@@ -91,14 +91,9 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
         raise ViolationError("receipts-true", f"w{write.index} was acknowledged with {receipt}; {found}", history)
 
 
-def _reached_by(history: KeyHistory, write: Write) -> set[str]:
-    """Return the names of the machines that have ever had a write."""
-    return {name for name, had in history.reached.items() if any(had.get(actor, 0) >= n for actor, n in write.dots)}
-
-
 def _check_second_region(sim: SimulatedCluster, history: KeyHistory, write: Write, present: set[str]) -> None:
     """Check that a write with a quorum above N has reached two regions."""
-    had = _reached_by(history, write)
+    had = excuses.reached_by(history, write)
     is_over = excuses.for_collected_copies(history, write) is not None
     if len({host.region for host in sim.every_host if host.name in present | had}) < 2 and not is_over:
         raise ViolationError("quorum-met", f"w{write.index} has w={write.quorum}, but is in one region", history)
