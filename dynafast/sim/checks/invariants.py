@@ -81,14 +81,18 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
     if missing <= 0:
         excuses.granted(next(why for name, why in lost.items() if name not in durable))
         return
-    # A replica that has handed its seat over since has dropped its copy, as a fallback does. The taker may have one.
-    seatless = {host.name for host in sim.every_host if not own_seats(host, sim.partition(history.key))}
-    handed_over = (excuses.reached_by(history, write) - present) & seatless
-    may_miss = max(fallbacks, len(handed_over))
+    may_miss = max(fallbacks, _merged_copies(sim, history, write, present))
     moved = excuses.for_missing_hints(sim, history, write, replicas) if missing <= may_miss else None
     if not excuses.granted(moved or excuses.for_collected_copies(history, write)):
         found = f"{len(present)} disks have it, {len(durable)} synced"
         raise ViolationError("receipts-true", f"w{write.index} was acknowledged with {receipt}; {found}", history)
+
+
+def _merged_copies(sim: SimulatedCluster, history: KeyHistory, write: Write, present: set[str]) -> int:
+    """Count the replicas that have dropped a write after they gave their seats to the machines in *present*."""
+    seats = {host.name: own_seats(host, sim.partition(history.key)).bit_count() for host in sim.every_host}
+    givers = [name for name in excuses.reached_by(history, write) - present if not seats.get(name)]
+    return min(len(givers), sum(seats[name] - 1 for name in present if seats[name]))
 
 
 def _check_second_region(sim: SimulatedCluster, history: KeyHistory, write: Write, present: set[str]) -> None:
