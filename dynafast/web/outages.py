@@ -20,9 +20,10 @@ def _workers_count(host: str, members: Sequence[Member]) -> int | None:
 
 
 def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Iterator[str]:
-    """Yield a warning for each host that is down and each other node that is down. It ends with a command.
+    """Yield a warning for each host that is down and each other node that is down.
 
-    That command runs as printed once its ``<PLACEHOLDERS>`` are filled in. *access* is that field of STATUS.
+    It ends with a command once the cluster has found the nodes down, and says whether they can be replaced. That
+    command runs as printed once its ``<PLACEHOLDERS>`` are filled in. *access* is that field of STATUS.
     """
     silent = silent_regions(members)
     for region in silent:
@@ -36,7 +37,9 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
         warning = f"{subject} is not responding"
         if all(node["status"] == Status.JOINING for node in dead):
             warning += f" at {dead[0]['address']}, and is still joining. If it runs, check its --listen and --advertise"
-        if all(node["replaceable"] for node in dead):
+        if not all("replaceable" in node for node in dead):
+            yield f"{warning}. The other nodes do not consider it down."
+        elif all(node["replaceable"] for node in dead):
             yield f"{warning}. If it is lost: {_serving(options, seed, access)}"
         else:
             yield (

@@ -98,6 +98,12 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
     ]
 
 
+def test_no_replacement_is_advised_for_a_node_that_only_the_dashboard_misses():
+    members = [{name: value for name, value in member.items() if name != "replaceable"} for member in MEMBERS]
+    first = sentences(members, state(n1={}, n2={}).told, CLUSTER)[0]
+    assert first == {"level": "bad", "text": "n3 is not responding. The other nodes do not consider it down."}
+
+
 def test_overload_has_metrics_of_its_own_and_is_no_warning_for_the_general_alert():
     members = [member | {"warnings": [TOO_MUCH_WORK, "the disk is full"]} for member in MEMBERS]
     requests = IDLE | {"errors": {"overloaded": 7}, "budget": {"waiting_bytes": 900, "wait_ms": 250.0, "in_flight": 64}}
