@@ -1,5 +1,6 @@
 """Each check of a message notices a broken rule at that message, in a run that passes without the bug."""
 
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -11,6 +12,7 @@ from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.feed.log import FeedLog
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.requests import horizon
+from dynafast.core.requests.scan import Listed, Scans
 from dynafast.core.transfer.stream import StreamServer
 from dynafast.protocol import ATOMIC_PREFIX, LOG_START, Op
 from dynafast.sim.bugs.patches import applied, around, instead, nothing
@@ -165,3 +167,18 @@ def test_a_false_message_is_noticed_without_its_harm(run, patch, failure):
     run()
     with applied(patch), pytest.raises(ViolationError, match=failure):
         run()
+
+
+@pytest.mark.parametrize("has_seat", [False, True])
+def test_a_listing_may_omit_a_record_only_if_it_states_no_seat(has_seat):
+    stage = watched(nodes=4)
+    (asker, replica, down), [fallback] = stage.holders(KEY), stage.others(KEY)
+    stage.take_down(down)
+    stage.put(asker, KEY, b"value")
+    stage.wait(1)
+    asked = replica if has_seat else fallback
+    assert stage.stores(asked, KEY)
+    omitting = instead(Scans, "_read", lambda *_: (Listed(None, 0, {}, 0, {}), 0))
+    with applied(omitting), pytest.raises(ViolationError, match="statements-true") if has_seat else nullcontext():
+        ask_peer(asker, asked, Op.LIST, stage.partition(KEY), None, b"")
+        stage.wait(1)

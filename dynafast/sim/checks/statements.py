@@ -146,10 +146,11 @@ class StatementWatch:
 
     def _check_list(self, request: Served, result: list[Any]) -> None:
         partition, after, prefix = request.fields
-        _, last, _, rows = result
+        seats, last, _, rows = result
         bounds = partition_range(partition, self._sim.options.partitions)
         wanted, hidden = listed_prefixes(prefix), hidden_prefix(prefix) or ()
-        keys = _keys_in(request.host, bounds, after, last)
+        # A listing without a seat is no vote. It leaves out the hints that the node keeps.
+        keys = _keys_in(request.host, bounds, after, last) if seats else []
         keys = [key for key in keys if key.startswith(wanted, 8) and not key.startswith(hidden, 8)]
         _expect_listing(request, {key: digest for key, digest, _ in rows}, keys)
 
