@@ -143,7 +143,7 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
         batch.lane, batch.outcome = None, error if call.has_time(0.0) else None
         memory.lanes.keep(key, after_refusal(before, lane))
         raise
-    if not (is_in_time(window, lane, to_ms(written._told())) and is_in_era(lane, memory_of(call._core))):
+    if not (is_in_time(window, lane, written) and is_in_era(lane, memory_of(call._core))):
         batch.outcome = WriteUncertainError(f"{UNCONFIRMED}: the cluster's time has stepped while it was in flight")
         raise batch.outcome
     if before is not None and written.context is not None:  # without a context, the next put would add a sibling
@@ -246,12 +246,12 @@ def after_refusal(before: Lane, _refused: Lane) -> Lane:
     return before
 
 
-def is_in_time(window: CounterWindow, lane: Lane, told: int) -> bool:
+def is_in_time(window: CounterWindow, lane: Lane, written: PutResult) -> bool:
     """Rule 3: whether a node has responded before the lane's end, so that no seal can have missed the put.
 
-    A response from long before the window shows that the client's time was wrong.
+    The TTL counts from the put's timestamp. If that lies long before the window, the lane expires too early.
     """
-    return window.start - MAX_OFFSET_MS <= told <= lane.end
+    return window.start - MAX_OFFSET_MS <= to_ms(written.time) and to_ms(written._told()) <= lane.end
 
 
 def is_in_era(lane: Lane, memory: Memory) -> bool:

@@ -4,12 +4,14 @@ from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.client.exchange import Wait, advance
+from dynafast._ext.clock import to_ms
 from dynafast._ext.request.view import Peer
 from dynafast.client.calls import Call
 from dynafast.client.counters import adding, calls, folding, layout, reading, requests
 from dynafast.client.counters.adding import Increments
-from dynafast.client.counters.layout import NEVER, CounterWindow, Fold, Series, StoredFold
+from dynafast.client.counters.layout import NEVER, CounterWindow, Fold, Lane, Series, StoredFold
 from dynafast.client.counters.requests import CounterSteps, Options, View
+from dynafast.client.results import PutResult
 from dynafast.core.cluster import identity
 from dynafast.core.requests import horizon
 from dynafast.core.requests.horizon import Horizon
@@ -21,6 +23,10 @@ def _in_a_new_lane(
 ) -> object:
     batch.lane = None
     return send(call, window, key, batch, *rest)
+
+
+def _by_the_response(window: CounterWindow, lane: Lane, written: PutResult) -> bool:
+    return window.start <= to_ms(written._told()) <= lane.end
 
 
 def _with_the_first_base(scan: Function, call: Call, head: View, *rest: object) -> CounterSteps[View]:
@@ -94,6 +100,7 @@ BUGS = {
     "ack-after-lane-ends": miscounts(
         "increment-after-its-lane-was-sealed", instead(adding, "is_in_time", lambda *_: True)
     ),
+    "ack-of-an-expired-lane": miscounts("increment-expires-in-a-step", instead(adding, "is_in_time", _by_the_response)),
     # Rule 4: reads
     "base-before-lanes": miscounts(
         "lanes-deleted-during-a-read", around(reading, "_scan_after_head", _with_the_first_base)

@@ -233,6 +233,26 @@ def increment_after_its_lane_was_sealed(cluster: CounterCluster) -> None:
     cluster.add(program)
 
 
+def increment_expires_in_a_step(cluster: CounterCluster) -> None:
+    """A client knows of a step of the cluster's time before the key's home, which follows while it syncs the put."""
+    cluster.use(Tuning(), 600_000)
+    program = cluster.program()
+    cluster.add(program)
+    for host in cluster.hosts:
+        host.set_clock(HOUR_MS)
+        host.slow = 1000
+    memory = memory_of(program.core)
+    ahead = memory.time() + HOUR_MS
+    for _ in range(8):  # one of these is in flight during the step
+        memory.hear(ahead)
+        memory.lanes.clear()  # or the next total would bring the increment back
+        program.finish(program.add(cluster.counted))
+    for host in cluster.hosts:
+        host.slow = 1
+    cluster.add(program)
+    cluster.read()
+
+
 def window_keeps_its_early_increments(cluster: CounterCluster) -> None:
     """The items of a window last as long as it can be read, and then all of them expire."""
     cluster.use(Tuning(), 10_000)
