@@ -1,7 +1,7 @@
 """The command ``dynafast`` with counters: `bench.cost.account` and `bench.floors` run their nodes with this program.
 
-A signal asks a node for a report, which it writes into the cluster's directory. SIGUSR1 starts a count of the Python
-calls in the thread of the event loop, and SIGUSR2 ends and reports it. SIGRTMAX reports the node's work so far.
+A signal asks a node for a report, which it writes into the cluster's directory. SIGUSR1 starts a count of its Python
+calls, and SIGUSR2 ends and reports it. SIGRTMAX reports the node's work so far.
 """
 
 import cProfile
@@ -16,6 +16,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from types import CodeType
 from typing import Any
 
 from dynafast.cli.main import main
@@ -27,12 +28,17 @@ WAIT_S = 30.0
 # The fields tcpi_data_segs_out and tcpi_bytes_sent of Linux's struct tcp_info.
 TCP_INFO = struct.Struct("156xI40xQ")
 
-_profile = cProfile.Profile(builtins=False, subcalls=False)
+_profile = cProfile.Profile()
 
 
 def command(python: str = sys.executable) -> tuple[str, ...]:
     """Return the `Cluster.command` of counted nodes that the interpreter *python* runs."""
     return python, "-P", __file__, "serve"
+
+
+def python_calls_in(profile: cProfile.Profile) -> int:
+    """Return the calls of Python functions in a profile. It has those of compiled ones too, whatever its options."""
+    return sum(entry.callcount for entry in profile.getstats() if isinstance(entry.code, CodeType))
 
 
 @contextmanager
@@ -86,7 +92,7 @@ def _report(found: object) -> None:
 
 def _report_calls(*_: object) -> None:
     _profile.disable()
-    count = sum(entry.callcount for entry in _profile.getstats())
+    count = python_calls_in(_profile)
     _profile.clear()
     _report(count)
 

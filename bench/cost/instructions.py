@@ -6,7 +6,8 @@ its key's home, as with Redis clients. ``--routed`` sends each key to its first 
 ``--redis`` counts a SET and a GET of one node's atomic keys instead.
 
 Allocations are calls of Python's allocator, which a reused object does not need. A lookup by name is one of a method or
-an attribute, in a class.
+an attribute, in a class. An interpreter that was built with ``--enable-optimizations`` or ``--with-lto`` has inlined
+most of these calls, so only its instructions are counted.
 
 All counts cover the reactor's turns: all work for requests, RocksDB's included. They leave out the kernel, compaction
 and background tasks.
@@ -16,6 +17,7 @@ import argparse
 import random
 import shutil
 import socket
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -42,6 +44,7 @@ SETTLE_S = 10  # switching the counting on pauses the nodes, and after a pause a
 TOGGLES = ("__pyx_pw_*Reactor_*turn", "*Connection__pass_to_node", "*_4Call_received", "*_11Coordinator_*run_slice")
 CALLGRIND_TOGGLES = tuple(f"--toggle-collect={name}" for name in TOGGLES)
 ROWS = (callgrind.INSTRUCTIONS, *callgrind.COUNTED)
+INLINING = ("--enable-optimizations", "--with-lto")
 
 Costs = dict[str, dict[str, float | None]]  # by request and row; None: not counted
 
@@ -103,9 +106,16 @@ def _connect(stack: ExitStack, address: str) -> BinaryIO:
     return stack.enter_context(connection.makefile("rwb", buffering=1 << 16))
 
 
-def _count(cluster: Cluster, profiles: Path, loads: Mapping[str, Callable[[], None]]) -> Costs:
+def _countable(python: str) -> Sequence[str]:
+    """Return those of the `ROWS` that can be counted in an interpreter."""
+    program = "import sysconfig; print(sysconfig.get_config_var('CONFIG_ARGS'))"
+    built_with = subprocess.check_output([python, "-c", program], text=True)
+    return (callgrind.INSTRUCTIONS,) if any(option in built_with for option in INLINING) else ROWS
+
+
+def _count(python: str, cluster: Cluster, profiles: Path, loads: Mapping[str, Callable[[], None]]) -> Costs:
     """Return what one request of each load costs. The first load must write, and also runs once beforehand."""
-    pids = [node.pid for node in cluster.nodes]
+    pids, rows = [node.pid for node in cluster.nodes], _countable(python)
     next(iter(loads.values()))()
     callgrind.control(pids, "--instr=on")
     time.sleep(SETTLE_S if len(pids) > 1 else 0)
@@ -114,7 +124,7 @@ def _count(cluster: Cluster, profiles: Path, loads: Mapping[str, Callable[[], No
     for name, load in loads.items():
         load()
         counts = callgrind.dump(pids, profiles)
-        found[name] = {row: counts[row] / (WINDOW * WINDOWS) if row in counts else None for row in ROWS}
+        found[name] = {row: counts[row] / (WINDOW * WINDOWS) if row in counts else None for row in rows}
     return found
 
 
@@ -128,7 +138,7 @@ def native_costs(
             _ask(stream, [[Op.HELLO, 0, {"version": 1, "role": "client"}]], Op.HELLO)
         keys_of, rng = _keys(cluster, routed=routed), random.Random(0)
         loads = {op.name.lower(): partial(_load, streams, keys_of, op, rng) for op in (Op.PUT, Op.GET)}
-        return _count(cluster, profiles, loads)
+        return _count(python, cluster, profiles, loads)
 
 
 def redis_costs(python: str, profiles: Path) -> Costs:
@@ -136,7 +146,7 @@ def redis_costs(python: str, profiles: Path) -> Costs:
     with _cluster(python, 1, profiles, ("--redis", "127.0.0.1:0")) as cluster, ExitStack() as stack:
         stream, rng = _connect(stack, cluster.nodes[0].redis or ""), random.Random(0)
         loads = {name: partial(_load_redis, stream, name.encode(), rng) for name in ("SET", "GET")}
-        return _count(cluster, profiles, loads)
+        return _count(python, cluster, profiles, loads)
 
 
 def measure(python: str, nodes: int, profiles: Path, options: Sequence[str] = ()) -> dict[str, int]:
@@ -154,7 +164,8 @@ def valgrind_problem() -> str | None:
 
 def cost_table(found: Costs) -> str:
     """Return a table with a column for each request."""
-    return table(["per request", *found], [[row, *(counts[row] for counts in found.values())] for row in ROWS])
+    rows = next(iter(found.values()))
+    return table(["per request", *found], [[row, *(counts[row] for counts in found.values())] for row in rows])
 
 
 def run(arguments: list[str]) -> int:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from statistics import median
 
+from bench.cost.counted import python_calls_in
 from bench.floors.counts import VALUE_SIZE
 from bench.floors.rocksdb import RecordCosts
 from bench.floors.rows import Count, Size, Time
@@ -85,10 +86,10 @@ def _bare_get(address: str) -> Iterator[Call]:
 
 
 def _python_calls(call: Call, count: int) -> float:
-    with cProfile.Profile(builtins=False, subcalls=False) as profile:
+    with cProfile.Profile() as profile:
         for number in range(count):
             call(number)
-    return sum(entry.callcount for entry in profile.getstats()) / count
+    return python_calls_in(profile) / count
 
 
 def _cost_us(call: Call, count: int) -> float:

@@ -1,11 +1,12 @@
 """`bench instructions` finds compiled functions by name. After a rename it would count the wrong work."""
 
+import cProfile
 import fnmatch
 import subprocess
 
 import pytest
 
-from bench.cost import callgrind
+from bench.cost import callgrind, counted
 from bench.cost.instructions import TOGGLES
 from dynafast._ext.request import coordinator
 from dynafast._ext.wire import connection, reactor
@@ -41,3 +42,14 @@ def test_a_function_counts_as_often_as_its_first_instruction_ran():
     """
     counts = callgrind.read(line.strip() for line in profile.splitlines())
     assert dict(counts) == {"instructions": 4065, "allocations": 8, "dictionary lookups": 0}
+
+
+def test_calls_of_compiled_functions_are_no_python_calls():
+    def python_calls(function):
+        with cProfile.Profile() as profile:
+            for _ in range(1000):
+                function("text")
+        return counted.python_calls_in(profile)
+
+    # Other threads of the test run may add a few.
+    assert python_calls(len) < 500 < python_calls(lambda text: text)
