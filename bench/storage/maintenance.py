@@ -86,17 +86,19 @@ def _count(lab: Lab) -> Found:
 def _expire(lab: Lab) -> Found:
     node, keys = lab.cluster.nodes[0], [b"short/%d" % number for number in range(EXPIRING)]
 
-    def stored(some: Sequence[bytes]) -> int:
-        return sum(bool(lab.client.ring(key, at=node.address)["here"]["versions"]) for key in some)
+    def is_stored(key: bytes) -> bool:
+        return bool(lab.client.ring(key, at=node.address)["here"]["versions"])
 
     before, begun = lab.usage(node), time.monotonic()
     for key in keys:
         lab.client.put(key, b"v", ttl=2, w=3)
-    while stored(keys[::-200]) and time.monotonic() - begun < WAIT_S:
-        time.sleep(2 * POLL_S)
+    # GC takes the keys in rounds, seconds apart. A sample meets each round, and costs the node little to watch.
+    for key in keys[::-20]:
+        while is_stored(key) and time.monotonic() - begun < WAIT_S:
+            time.sleep(2 * POLL_S)
     time.sleep(4 * POLL_S)  # for the keys that were not among those watched
     lab.settle()
-    return {**lab.usage_since(node, before), "deleted": EXPIRING - stored(keys)}
+    return {**lab.usage_since(node, before), "deleted": EXPIRING - sum(map(is_stored, keys))}
 
 
 def _crash(lab: Lab) -> Found:
