@@ -54,11 +54,14 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
         assert (result.returncode, result.stdout.count("compacted")) == (0, 2)
         wait_until(lambda: not any(on_disk(cluster.folder, value) for value in secrets.values()), "they are erased")
 
-        table = largest(cluster, "*.sst")
-        with table.open("r+b") as file:
-            file.seek(100_000)
-            file.write(b"corrupt")
-        result = compact(cluster)
+        for _ in range(3):  # a compaction that is under way may have read the file already, and replace it
+            table = largest(cluster, "*.sst")
+            with table.open("r+b") as file:
+                file.seek(100_000)
+                file.write(b"corrupt")
+            result = compact(cluster)
+            if result.returncode != 0 or table.exists():
+                break
         assert result.returncode != 0
         assert table.name in result.stderr
         wait_until(lambda: "file.discarded" in node.log, "the file is discarded")

@@ -101,7 +101,8 @@ async def test_a_client_that_does_not_read_is_not_read_from_and_holds_up_nobody(
         async def ask_on() -> None:
             nonlocal asked
             while True:
-                await greedy.send(*[[Op.GET, asked + i, b"k", None] for i in range(10)])
+                # These wait while the socket fills, and a node may refuse them after a quarter of their timeout.
+                await greedy.send(*[[Op.GET, asked + i, b"k", {"timeout": 60_000}] for i in range(10)])
                 asked += 10
 
         async with trio.open_nursery() as nursery:
