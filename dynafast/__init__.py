@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from dynafast.client.locks.blocking import Lock
     from dynafast.copies.api import BackupResult, Progress, RestoreResult, TableOutcome, backup, mirror, restore
 
-__version__ = "0.6.0"
+__version__ = "0.7.0.dev0"
 
 __all__ = [
     "AccessDeniedError",

@@ -7,7 +7,7 @@ namespace: dynafast
 images:
   - name: dynafast
     newName: registry.example.com/dynafast # built from packaging/Containerfile
-    newTag: "0.6.0"
+    newTag: "0.7.0.dev0"
 
 # Any node setting can go here. A change reaches the nodes when you apply `cluster` and run ../rollout.py.
 configMapGenerator:
