@@ -1,13 +1,13 @@
 """CBOR items and length-prefixed frames (docs/reference/protocol.md; RFC 8949).
 
 Does: encode Python objects canonically, decode any valid encoding, cut a byte stream into frames, cut large messages
-into parts and join them. May not: know what a message means, or keep bytes beyond the limits of `dynafast.limits`.
+into parts and join them. May not: know what a message means, or keep more than `dynafast.protocol.limits` allows.
 """
 
 cimport cython
 
 from dynafast.errors import PeerProtocolError
-from dynafast.limits import FRAME_MAX, MESSAGE_MAX, PART_SIZE
+from dynafast.protocol.limits import FRAME_MAX, MESSAGE_MAX, PART_SIZE
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE

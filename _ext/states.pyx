@@ -7,7 +7,7 @@ Backups store pages, so every later release must read every earlier format.
 May not: know how a node stores a record, or trust the bytes that it is given.
 """
 
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE

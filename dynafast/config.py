@@ -16,10 +16,10 @@ from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, cast
 
-from dynafast.address import DEFAULT_ADDRESS, Address, parse_address, split_addresses
 from dynafast.errors import ConfigError
-from dynafast.hosts import overlap_of_regions
-from dynafast.limits import (
+from dynafast.protocol import DEFAULT_ZONE, LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
+from dynafast.protocol.address import DEFAULT_ADDRESS, Address, parse_address, split_addresses
+from dynafast.protocol.limits import (
     MEMORY_DEFAULT_MIB,
     MEMORY_MIN_MIB,
     REGIONS_MAX_COUNT,
@@ -27,8 +27,8 @@ from dynafast.limits import (
     SEATS_MAX_COUNT,
     WEIGHT_MAX,
 )
-from dynafast.protocol import DEFAULT_ZONE, LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
-from dynafast.wording import parse_duration
+from dynafast.text.hosts import overlap_of_regions
+from dynafast.text.wording import parse_duration
 
 DEFAULT_PORT = DEFAULT_ADDRESS.port
 DURABILITIES = ("group", "interval")

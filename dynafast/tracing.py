@@ -25,7 +25,7 @@ from dynafast.client.locks.blocking import Lock
 from dynafast.client.maps import aio as async_maps
 from dynafast.client.maps import blocking as maps
 from dynafast.errors import BulkError, RequestError
-from dynafast.wording import key_text
+from dynafast.text.wording import key_text
 
 __all__ = ["instrument", "uninstrument"]
 

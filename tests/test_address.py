@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynafast.address import Address, is_loopback, parse_address
 from dynafast.errors import ConfigError
+from dynafast.protocol.address import Address, is_loopback, parse_address
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 from itertools import islice
 
-from dynafast.backoff import Backoff
+from dynafast.protocol.backoff import Backoff
 
 
 def test_pauses_double_up_to_the_longest_and_each_loop_begins_again():

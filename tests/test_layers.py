@@ -12,21 +12,10 @@ from Cython.Compiler.Visitor import TreeVisitor
 
 from tests.sources import ROOT, python_imports, python_nodes
 
-PURE = [
-    "access",
-    "address",
-    "advice",
-    "backoff",
-    "errors",
-    "hosts",
-    "limits",
-    "messages",
-    "protocol",
-    "standby",
-    "wording",
-]
-# Basic modules too, but not for the core.
-SYSTEM = ["children", "files", "keepalive", "log_queue", "monotonic", "mounts", "terminal"]
+PURE = ["errors", "protocol", "text"]
+PURE_FILES = [ROOT / "dynafast/errors.py", *ROOT.glob("dynafast/protocol/**/*.py"), *ROOT.glob("dynafast/text/*.py")]
+# Basic too, but not for the core.
+SYSTEM = ["system"]
 # These use a store.
 REPLICA = [
     "outcomes",
@@ -164,7 +153,7 @@ CORE_FILES = sorted(
         *(ROOT / "dynafast" / "core").rglob("*.py"),
         ROOT / "dynafast/_ext/request/one_trip.py",
         *(ROOT / "dynafast" / "shell").glob("*.py"),  # the same in real and in virtual time
-        *(ROOT / "dynafast" / f"{name}.py" for name in PURE),
+        *PURE_FILES,
         ROOT / "dynafast/storage/interface.py",
     ]
 )
@@ -332,8 +321,8 @@ ROOMS = {
     "testing": ["base", "client", "security", "load"],
     "http": ["base", "client", "security"],
     "web": ["base", "client", "security", "http"],
-    "dynamodb": ["base", "native", "client", "http"],
-    "copies": ["base", "native", "client", "dynamodb"],
+    "dynamodb": ["base", "native", "client", "security", "http"],
+    "copies": ["base", "native", "client", "security", "dynamodb"],
     "copies.redis": ["base", "native", "client", "copies", "core"],
     "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web", "dynamodb", "http", "copies.redis"],
     "demo": ["base", "client", "load", "testing", "cli"],
@@ -367,7 +356,7 @@ def test_imports_go_down_only(path: Path) -> None:
 
 @pytest.mark.parametrize("name", NATIVE_CORE)
 def test_native_modules_import_only_base_and_each_other_downwards(name: str) -> None:
-    base = {f"dynafast.{module}" for module in PURE}
+    base = {module for module, path in MODULES.items() if path in PURE_FILES}
     store = {"dynafast.storage.interface", "dynafast._ext.codec"}
     path = ROOT / "_ext" / f"{name}.pyx"
     names = cython_names(path, *[header for header in [path.with_suffix(".pxd")] if header.exists()])
@@ -400,3 +389,7 @@ def test_only_the_driver_of_the_dynamodb_gateway_knows_the_inside_of_the_client(
 def test_tests_share_code_only_through_helper_modules():
     importing = re.compile(r"^\s*(from|import) tests\b.*\btest_", re.MULTILINE)
     assert [path for path in (ROOT / "tests").rglob("*.py") if importing.search(path.read_text())] == []
+
+
+def test_only_public_modules_lie_at_the_top_of_the_package():
+    assert {path.stem for path in (ROOT / "dynafast").glob("[!_]*.py")} == {"celery", "config", "errors", "tracing"}

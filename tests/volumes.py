@@ -1,6 +1,6 @@
 """Volumes that a test mounts by listing them in a table of its own."""
 
-from dynafast import mounts
+from dynafast.system import mounts
 
 
 def mount_point(tmp_path, monkeypatch):

@@ -4,7 +4,7 @@ Text becomes UTF-8 here, and a `timedelta` becomes seconds.
 """
 
 from dynafast.errors import BadRequestError, TooLargeError
-from dynafast.limits import KEY_MAX, SEATS_MAX_COUNT, TTL_MAX_MS, VALUE_MAX, WEIGHT_MAX
+from dynafast.protocol.limits import KEY_MAX, SEATS_MAX_COUNT, TTL_MAX_MS, VALUE_MAX, WEIGHT_MAX
 from dynafast.protocol import is_label
 
 cdef Py_ssize_t _KEY_MAX = KEY_MAX

@@ -1,4 +1,4 @@
-"""The clock of `dynafast.monotonic`, compiled: clients read it several times per key."""
+"""The clock of `dynafast.system.monotonic`, compiled: clients read it several times per key."""
 
 from posix.time cimport clock_gettime, timespec
 

@@ -10,8 +10,8 @@ The duties of the shell around it:
 May not: touch a socket or a thread, or a clock or random source other than those it is given.
 """
 
-from dynafast.address import parse_address
-from dynafast.backoff import Backoff
+from dynafast.protocol.address import parse_address
+from dynafast.protocol.backoff import Backoff
 from dynafast.errors import (
     ConfigError,
     DynafastError,
@@ -21,7 +21,7 @@ from dynafast.errors import (
     RefusedError,
     RequestError,
 )
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import Next, Op, is_label, is_uint, meaning
 
 from dynafast._ext.client.link cimport CLOSED, GREETING, OPEN, OPENING

@@ -17,8 +17,8 @@ quorums that no node can reach.
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from dynafast.advice import advice, lacks_own_replica, lacks_primaries
-from dynafast.backoff import Backoff
+from dynafast.text.advice import advice, lacks_own_replica, lacks_primaries
+from dynafast.protocol.backoff import Backoff
 from dynafast.errors import (
     DynafastError,
     NotReachedError,
@@ -28,7 +28,7 @@ from dynafast.errors import (
     RequestTimeoutError,
     WriteUncertainError,
 )
-from dynafast.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
+from dynafast.protocol.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
 from dynafast.protocol import Next, Op, is_uint, meaning
 
 from cpython.object cimport PyObject

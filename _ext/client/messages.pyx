@@ -7,7 +7,7 @@ May not: know connections or nodes.
 """
 
 from dynafast.errors import PeerProtocolError
-from dynafast.limits import FRAME_MAX, WIRE_VERSION
+from dynafast.protocol.limits import FRAME_MAX, WIRE_VERSION
 from dynafast.protocol import Op, error_for, is_uint
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE

@@ -1,7 +1,7 @@
 """Finds the nodes that serve a key, from a node's answer to RING (docs/reference/protocol.md, section 11)."""
 
 from dynafast.errors import PeerProtocolError
-from dynafast.limits import REPLICAS_MAX_COUNT
+from dynafast.protocol.limits import REPLICAS_MAX_COUNT
 from dynafast.protocol import HASH_NAME, NO_NODE, PARTITIONS_MAX_COUNT
 
 from cpython.bytes cimport PyBytes_AS_STRING

@@ -14,7 +14,7 @@ May not: decide who votes, or read a clock.
 """
 
 from dynafast.errors import CorruptRecordError
-from dynafast.limits import TIMEOUT_DEFAULT_MS
+from dynafast.protocol.limits import TIMEOUT_DEFAULT_MS
 from dynafast.protocol import ATOMIC_PREFIX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE

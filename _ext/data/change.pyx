@@ -3,7 +3,7 @@
 What becomes of it is decided in ``_ext/data/atomic.pyx``.
 """
 
-from dynafast.limits import TIMEOUT_MAX_MS, TTL_MAX_MS, VALUE_MAX
+from dynafast.protocol.limits import TIMEOUT_MAX_MS, TTL_MAX_MS, VALUE_MAX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.string cimport memcmp, memcpy, strlen

@@ -22,7 +22,7 @@ from http import HTTPStatus
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser, parse_url
 
-from dynafast.monotonic import monotonic_s
+from dynafast.system.monotonic import monotonic_s
 
 __all__ = ["HttpConnection", "HttpRequest"]
 

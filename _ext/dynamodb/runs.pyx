@@ -22,7 +22,7 @@ from dynafast._ext.dynamodb.steps import (
 )
 from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError
-from dynafast.limits import RANGE_MAX_COUNT
+from dynafast.protocol.limits import RANGE_MAX_COUNT
 
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF

@@ -13,7 +13,7 @@ reports progress in between.
 
 import secrets
 
-from dynafast.limits import REPLICAS_MAX_COUNT
+from dynafast.protocol.limits import REPLICAS_MAX_COUNT
 from dynafast.protocol import Next, meaning
 
 cimport cython

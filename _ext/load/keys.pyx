@@ -7,7 +7,7 @@ checked. A random stamp in between makes each write differ from the one before.
 from array import array
 
 from dynafast._ext.keys import item_key, items_prefix
-from dynafast.limits import VALUE_MAX
+from dynafast.protocol.limits import VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX
 
 cimport cython

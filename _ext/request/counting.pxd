@@ -6,7 +6,7 @@ ctypedef uint16_t SeatMask          # seats of one partition, as bits
 
 
 cdef enum:
-    SEATS_MAX = 9                   # of a partition (dynafast.limits.SEATS_MAX_COUNT)
+    SEATS_MAX = 9                   # of a partition (dynafast.protocol.limits.SEATS_MAX_COUNT)
     ANY_SEAT = 0x1FF                # the mask with all of these
     COUNTED_MAX = 64                # votes in one count
 

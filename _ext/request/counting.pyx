@@ -18,7 +18,7 @@ three hosts keep the six seats of two regions while one is empty. Any two of the
 May not: decide whose response counts, such as that of a fallback.
 """
 
-from dynafast.limits import SEATS_MAX_COUNT
+from dynafast.protocol.limits import SEATS_MAX_COUNT
 
 cimport cython
 

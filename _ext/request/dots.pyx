@@ -4,7 +4,7 @@ The actor rule: a dot is issued only under an actor whose whole history for the 
 """
 
 from dynafast.errors import BadContextError, RefusedError, TooLargeError, WriteUncertainError
-from dynafast.limits import RECORD_MAX, VERSIONS_MAX_COUNT
+from dynafast.protocol.limits import RECORD_MAX, VERSIONS_MAX_COUNT
 
 from libc.stdint cimport uint64_t
 

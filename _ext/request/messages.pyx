@@ -1,6 +1,6 @@
 """Encodes the messages and fields that several roles send."""
 
-from dynafast.limits import FRAME_MAX
+from dynafast.protocol.limits import FRAME_MAX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t

@@ -13,7 +13,7 @@ A region with a single host holds only the seats that the cluster's own quorums 
 A request that wants more of them, such as ``r=3``, also asks the node in another region that keeps the rest.
 """
 
-from dynafast.advice import Lack
+from dynafast.text.advice import Lack
 from dynafast.errors import BadRequestError, UnavailableError
 
 from cpython.mem cimport PyMem_Free, PyMem_Malloc

@@ -4,7 +4,7 @@ Each function raises RequestError for a request that it cannot take. Call `check
 """
 
 from dynafast.errors import AccessDeniedError, BadRequestError, TooLargeError
-from dynafast.limits import (
+from dynafast.protocol.limits import (
     AHEAD_MAX_COUNT,
     ITEM_KEY_MAX,
     KEY_MAX,

@@ -3,7 +3,7 @@
 # An agreement would accept the state again as it is, and keep no trace of the change. So a read of that state gives the
 # same response, without a write. This node's own record only says whether that is worth trying: it may be out of date.
 
-from dynafast.limits import COLLECTION_MAX
+from dynafast.protocol.limits import COLLECTION_MAX
 
 from dynafast._ext.data.change cimport ADD, RUN, SET
 from dynafast._ext.data.values cimport is_blind

@@ -9,7 +9,7 @@ then no earlier than the start of the call. No clock follows the lead, or clocks
 A write with a ``rank`` is never too old. A node has chosen that rank, or has checked its age on arrival.
 """
 
-from dynafast.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
+from dynafast.protocol.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
 
 from libc.stdint cimport uint64_t
 

@@ -7,7 +7,7 @@ is gone, and offers it again.
 from collections import deque
 
 from dynafast.errors import CorruptRecordError
-from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
+from dynafast.protocol.limits import KEY_MAX, TIMEOUT_MAX_MS
 
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
 

@@ -7,7 +7,7 @@ too large for redis too, ends the connection, as it does with redis.
 May not: know what a command means.
 """
 
-from dynafast.limits import FRAME_MAX, VALUE_MAX
+from dynafast.protocol.limits import FRAME_MAX, VALUE_MAX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Free, PyMem_Realloc

@@ -50,7 +50,7 @@ cdef enum Role:
     LINK = 4                        # opened by this node to another one: takes requests, and brings the responses
 
 
-cdef enum:                          # the numbers of `dynafast.access.Level`
+cdef enum:                          # the numbers of `dynafast.protocol.access.Level`
     MAY_READ = 1
     MAY_WRITE = 2
     MAY_ALL = 3

@@ -1,6 +1,6 @@
 # Part of connection.pyx: parses the options of GET and PUT (docs/reference/protocol.md, "Requests").
 
-from dynafast.limits import SEATS_MAX_COUNT, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS, TTL_MAX_MS
+from dynafast.protocol.limits import SEATS_MAX_COUNT, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS, TTL_MAX_MS
 
 from libc.string cimport memcmp, memset, strlen
 

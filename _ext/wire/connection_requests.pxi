@@ -3,7 +3,7 @@
 # The cursor is at the first field, and the request has passed `_permits`. A parser returns False, with the reason in
 # *why*, if the request is malformed or not in the usual encoding.
 
-from dynafast.limits import KEY_MAX, RANGE_MAX, RANGE_MAX_COUNT, VALUE_MAX
+from dynafast.protocol.limits import KEY_MAX, RANGE_MAX, RANGE_MAX_COUNT, VALUE_MAX
 
 from dynafast._ext.codec cimport load_be, read_bool, read_bytes, read_null, read_uint
 from dynafast._ext.keys cimport item_start

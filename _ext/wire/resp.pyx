@@ -11,7 +11,7 @@ This file has the input and the dispatch. The files that it includes are compile
 May not: touch a socket, a clock or a store.
 """
 
-from dynafast.limits import FRAME_MAX
+from dynafast.protocol.limits import FRAME_MAX
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint16_t, uint64_t

@@ -1,7 +1,7 @@
 # Part of resp.pyx: the commands that need no Python code at the client's node. Each is one operation on one key, or the
 # same operation on each of several keys. The command table names them. Malformed ones are left to it, for the error.
 
-from dynafast.limits import KEY_MAX, RECORD_MAX
+from dynafast.protocol.limits import KEY_MAX, RECORD_MAX
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
 
 from dynafast._ext.data.values cimport WORDS_LIMIT

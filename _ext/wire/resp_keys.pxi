@@ -3,8 +3,8 @@
 # The operations on an atomic key travel to its coordinator as one change. Those on a last-write-wins key run here:
 # between a get and a put that no concurrent write may precede, or for SET without the get.
 
-from dynafast.advice import lacks_own_replica
-from dynafast.limits import TTL_MAX_MS
+from dynafast.text.advice import lacks_own_replica
+from dynafast.protocol.limits import TTL_MAX_MS
 from dynafast.protocol import is_uint
 
 from libc.string cimport memset

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from bench import dynamodb
 from bench.peers import servers
-from dynafast.address import parse_address
 from dynafast.config import ClusterConfig
+from dynafast.protocol.address import parse_address
 from dynafast.testing import Cluster
 
 DYNAFAST = (sys.executable, "-m", "dynafast")

@@ -15,9 +15,9 @@ from bench.machine import resident_mb
 from bench.output import progress, save, table
 from dynafast._ext.client.messages import hello
 from dynafast._ext.codec import frame
-from dynafast.address import parse_address
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op
+from dynafast.protocol.address import parse_address
 from dynafast.testing import Cluster, Node
 
 CONNECTIONS = 1000

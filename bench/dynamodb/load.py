@@ -14,7 +14,7 @@ import httptools
 
 from bench.load import LoadError
 from bench.machine import cpu_s
-from dynafast.address import parse_address
+from dynafast.protocol.address import parse_address
 from dynafast.testing import Cluster
 
 PARTITIONS, PER_PARTITION = 100, 10

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.load import LoadError
-from dynafast.children import python_command
+from dynafast.system.children import python_command
 
 FIRST_NETWORK = 77  # lab number k has the addresses 10.213.(77 + k).0/24
 START_S = 60.0

@@ -17,7 +17,7 @@ from bench.dynamodb import load as dynamodb
 from bench.floors.rocksdb import RecordCosts
 from bench.floors.rows import Count, Size, Time
 from bench.load import LoadError
-from dynafast.address import parse_address
+from dynafast.protocol.address import parse_address
 from dynafast.testing import Cluster, Node
 
 VALUE_SIZE = 2000

@@ -17,10 +17,10 @@ from bench.load import YCSB, Result, Target, Workload, fill, native, owners, res
 from bench.load.crews import crews
 from bench.load.show import plots, tables
 from bench.output import progress, save
-from dynafast.address import split_addresses
 from dynafast.config import DURABILITIES
 from dynafast.errors import ConfigError, DynafastError
 from dynafast.load.workload import DISTRIBUTIONS
+from dynafast.protocol.address import split_addresses
 from dynafast.testing import Cluster
 
 FRACTIONS = (0.1, 0.25, 0.5, 0.65, 0.8, 0.9, 0.95)  # the loads of --curve, as parts of the saturation rate

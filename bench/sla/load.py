@@ -6,8 +6,8 @@ import trio
 
 from bench.dynamodb.load import RESPONSE_S, Connection, Request, definition, request, send_all
 from dynafast import AsyncClient
-from dynafast.address import parse_address
 from dynafast.errors import DynafastError
+from dynafast.protocol.address import parse_address
 from dynafast.testing import LoadResult
 
 ITEMS = 500  # in the gateway's table

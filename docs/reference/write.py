@@ -302,7 +302,7 @@ def _python() -> str:
     for name in (name for name in names if name not in errors):
         item = getattr(dynafast, name)
         text += _class(name, item) if inspect.isclass(item) else f"## {name}\n\n{_signature(name, item)}{_prose(item)}"
-    text += "## Errors\n\n"
+    text += "## Errors\n\nImport these from `dynafast` or from `dynafast.errors`.\n\n"
     for name in errors:
         text += f"### {name}\n\n{_prose(getattr(dynafast, name))}"
     text += (

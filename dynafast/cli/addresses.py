@@ -6,10 +6,10 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from dynafast.address import DEFAULT_ADDRESS, parse_address, split_addresses
 from dynafast.cli.output import warn
 from dynafast.client.secure import SCHEME
 from dynafast.errors import NotReachedError, RequestTimeoutError
+from dynafast.protocol.address import DEFAULT_ADDRESS, parse_address, split_addresses
 
 # Keys of `click.Context.meta`, each followed by the name of a repeated option.
 LAST = "dynafast.last"  # the addresses in its last value

@@ -28,7 +28,7 @@ from dynafast.load.outcome import HEADER, Outcome
 from dynafast.load.settings import CLOSED_CONCURRENCY, OPEN_CONCURRENCY, PREFIX, RATE_MAX, Settings
 from dynafast.load.sla import Sla
 from dynafast.load.workload import DISTRIBUTIONS, WORKLOADS
-from dynafast.wording import count_text
+from dynafast.text.wording import count_text
 
 LINE_S = 5.0  # between two lines of progress, where there is no terminal
 _QUORUMS = ("r", "pr", "w", "pw", "dw", "sloppy")

@@ -7,15 +7,15 @@ from typing import Any
 
 import click
 
-from dynafast.access import Level
-from dynafast.advice import Blank, command_line
 from dynafast.cli.addresses import all_addresses
 from dynafast.cli.durations import Duration
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import note, print_table, warn
 from dynafast.errors import ConfigError
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY, DAYS_MAX, NODE_DAYS, OLD, RETIRED, TOKEN_DAYS, Authority
 from dynafast.security.certificates import WITHDRAWN
+from dynafast.text.advice import Blank, command_line
 
 LEVELS = [level.name.lower() for level in Level if level is not Level.NONE]
 

@@ -14,11 +14,11 @@ from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from dynafast import Client
-from dynafast.address import Address, parse_address
 from dynafast.cli.output import warn
 from dynafast.client.secure import SCHEME
 from dynafast.errors import DynafastError, NotReachedError, RequestTimeoutError
 from dynafast.protocol import all_nodes
+from dynafast.protocol.address import Address, parse_address
 
 STRAGGLER_S = 0.5
 

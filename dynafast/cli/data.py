@@ -11,7 +11,6 @@ import click
 
 from dynafast import AtomicSortedMap, AtomicValue, Client, GetResult, PutResult, SortedMap
 from dynafast._ext.clock import to_ms
-from dynafast.advice import Blank
 from dynafast.cli.durations import Duration
 from dynafast.cli.kinds import (
     all_option,
@@ -40,7 +39,8 @@ from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_
 from dynafast.cli.pasting import cluster_command
 from dynafast.client.atomic import Atomic
 from dynafast.client.kinds import Space, delete_entries, under_name, under_prefix
-from dynafast.wording import key_text, size_text
+from dynafast.text.advice import Blank
+from dynafast.text.wording import key_text, size_text
 
 _context_option = click.option(
     "--context", metavar="C", help="A context from get --json: replace or delete only the values that it covers."

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import click
 
-from dynafast.address import DEFAULT_ADDRESS, parse_address
-from dynafast.advice import command_line
 from dynafast.cli import web
 from dynafast.cli.addresses import at_option, check_nodes
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import note, warn
 from dynafast.config import OPTIONS
+from dynafast.protocol.address import DEFAULT_ADDRESS, parse_address
 from dynafast.testing.dev import DevCluster, Ports
 from dynafast.testing.processes import ClusterError
 from dynafast.testing.remote import request, serve
+from dynafast.text.advice import command_line
 
 NODES_MAX = 32
 REDIS_PORT = 6379

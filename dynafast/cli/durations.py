@@ -4,7 +4,7 @@ from typing import Any
 
 import click
 
-from dynafast.wording import parse_duration
+from dynafast.text.wording import parse_duration
 
 
 class Duration(click.types.FloatParamType):

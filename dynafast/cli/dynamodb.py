@@ -6,10 +6,10 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from dynafast.address import Address
 from dynafast.cli.addresses import check_nodes
 from dynafast.cli.http import needing, server_options
-from dynafast.tokens import read_token
+from dynafast.protocol.address import Address
+from dynafast.security.tokens import read_token
 
 LISTEN = "127.0.0.1:8000"
 WORKERS_MAX = 256

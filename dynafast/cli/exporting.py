@@ -18,7 +18,7 @@ from dynafast.copies.driver import run
 from dynafast.copies.formats.source import FORMATS
 from dynafast.copies.pipeline import Meter
 from dynafast.errors import ExportFileError, UnavailableError
-from dynafast.wording import size_text
+from dynafast.text.wording import size_text
 
 # Names under which nobody expects the binary format.
 _FOREIGN_SUFFIXES = {

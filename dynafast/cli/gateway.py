@@ -5,7 +5,6 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from dynafast.address import parse_address
 from dynafast.cli.http import announce
 from dynafast.dynamodb.serving.gateway import Gateway
 from dynafast.dynamodb.serving.metrics import Metrics
@@ -13,6 +12,7 @@ from dynafast.dynamodb.serving.server import serve
 from dynafast.http.listener import Listener
 from dynafast.net.logs import configure_logging
 from dynafast.net.signals import ignore_early
+from dynafast.protocol.address import parse_address
 
 
 class Settings(NamedTuple):

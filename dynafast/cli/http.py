@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from dynafast.address import Address, parse_address
 from dynafast.cli.addresses import at_option
 from dynafast.cli.main import Exit
+from dynafast.protocol.address import Address, parse_address
 
 
 def _listen(_ctx: click.Context, _param: click.Parameter, address: str) -> Address:

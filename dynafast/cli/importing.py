@@ -29,7 +29,7 @@ from dynafast.copies.importing import Import
 from dynafast.copies.pipeline import OnProgress
 from dynafast.copies.results import ImportReport
 from dynafast.dynamodb import layout
-from dynafast.limits import TTL_MAX_MS
+from dynafast.protocol.limits import TTL_MAX_MS
 
 REDIS_PARAMETERS = {"file", "dry_run", "rate", "as_new", "accepted", "as_json", "at", "timeout"}
 _HOST_AND_PORT = re.compile(r"([\w.-]+|\[[0-9a-fA-F:]+\]):\d+(/\d+)?")

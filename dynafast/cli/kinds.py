@@ -11,11 +11,11 @@ from collections.abc import Iterable, Mapping
 import click
 
 from dynafast import Client
-from dynafast.advice import Blank
 from dynafast.cli.output import note
 from dynafast.cli.pasting import cluster_command
 from dynafast.client.kinds import Entry, Kind, Space, probe_name, probe_prefix
-from dynafast.wording import count_text
+from dynafast.text.advice import Blank
+from dynafast.text.wording import count_text
 
 LOOK_S = 2.0  # a hint must not hold up the command for long
 NAME_SHOWN_MAX = 100

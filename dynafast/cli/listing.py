@@ -13,7 +13,7 @@ from dynafast.cli.kinds import all_option, kind_of, mention_others_of_prefix, re
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import clear_line, names_line, note, open_stdout, print_json
 from dynafast.client.kinds import Entry, Kind, Space, atomic_keys, count_of, under_prefix
-from dynafast.wording import count_text
+from dynafast.text.wording import count_text
 
 SHOWN_EVERY = 10_000
 

@@ -21,7 +21,6 @@ import click
 from click.shell_completion import CompletionItem, shell_complete
 
 from dynafast import __version__
-from dynafast.advice import without_degrade
 from dynafast.cli.completion import COMPLETION_VARIABLE, complete_files_by_default
 from dynafast.cli.output import JSON, print_json, warn
 from dynafast.cli.passwords import without_passwords
@@ -39,7 +38,8 @@ from dynafast.errors import (
     WriteUncertainError,
     without_tokens,
 )
-from dynafast.terminal import escaping
+from dynafast.system.terminal import escaping
+from dynafast.text.advice import without_degrade
 
 
 class Exit(IntEnum):

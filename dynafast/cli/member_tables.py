@@ -8,9 +8,9 @@ import click
 from dynafast.cli.members import short_id
 from dynafast.cli.output import print_table, print_text
 from dynafast.cli.pasting import cluster_command
-from dynafast.hosts import Member, by_host
 from dynafast.protocol import Status
-from dynafast.wording import estimate_text, size_text
+from dynafast.text.hosts import Member, by_host
+from dynafast.text.wording import estimate_text, size_text
 
 WORKERS_LISTED_MAX = 12  # in a larger cluster, a host's row stands for its workers
 

@@ -21,9 +21,9 @@ from dynafast.cli.output import cell, print_json, print_table, print_text, some_
 from dynafast.cli.waiting import CHANGE_S, PAUSE_S, TELL_S, poll
 from dynafast.client.calls import CHECK_S
 from dynafast.errors import WriteUncertainError
-from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import GONE, Status, all_nodes
-from dynafast.wording import size_text, streaming_text
+from dynafast.protocol.limits import WEIGHT_MAX
+from dynafast.text.wording import size_text, streaming_text
 
 NOT_CLEAN = 1  # the exit status of `check` if all nodes answer but something is amiss
 RETRY_PAUSES_S = (0.5, 1.0)

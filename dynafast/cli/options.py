@@ -17,8 +17,8 @@ from dynafast.cli.output import JSON
 from dynafast.cli.region_notice import telling_of_regions
 from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
-from dynafast.limits import SEATS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
-from dynafast.tokens import renewable_token as renewable_token
+from dynafast.protocol.limits import SEATS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
+from dynafast.security.tokens import renewable_token as renewable_token
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
 QUORUM = click.IntRange(1, SEATS_MAX_COUNT)

@@ -10,9 +10,9 @@ from typing import BinaryIO, cast
 import click
 
 from dynafast.cli.passwords import without_passwords
-from dynafast.terminal import EscapingStream, EscapingWriter, unescaped
-from dynafast.wording import count_text as count_text
-from dynafast.wording import key_text
+from dynafast.system.terminal import EscapingStream, EscapingWriter, unescaped
+from dynafast.text.wording import count_text as count_text
+from dynafast.text.wording import key_text
 
 JSON = "dynafast.json"  # key in the `meta` of click's context: whether the command was given --json
 SHOWN_MAX = 20  # numbers of a long list that are printed

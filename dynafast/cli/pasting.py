@@ -3,8 +3,8 @@
 import click
 from click.core import ParameterSource
 
-from dynafast.advice import Blank, command_line
 from dynafast.cli.addresses import LAST
+from dynafast.text.advice import Blank, command_line
 
 
 def cluster_command(*words: object, key: str | None = None) -> str:

@@ -9,8 +9,8 @@ from datetime import timedelta
 import click
 
 from dynafast.copies.pipeline import OnProgress, Progress
-from dynafast.terminal import unescaped
-from dynafast.wording import count_text
+from dynafast.system.terminal import unescaped
+from dynafast.text.wording import count_text
 
 LINE_S = 10.0  # between two lines of progress, where there is no terminal
 

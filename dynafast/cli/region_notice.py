@@ -10,11 +10,11 @@ from contextlib import contextmanager, suppress
 import click
 
 from dynafast import Client, DynafastError, RefusedError, UnavailableError
-from dynafast.advice import Blank
 from dynafast.cli.output import warn
 from dynafast.cli.pasting import cluster_command
-from dynafast.hosts import Member, removal_flag, silent_regions
 from dynafast.protocol import all_nodes
+from dynafast.text.advice import Blank
+from dynafast.text.hosts import Member, removal_flag, silent_regions
 
 LOOK_S = 2.0
 

@@ -9,12 +9,12 @@ from typing import Any
 import click
 
 from dynafast import Client, RefusedError
-from dynafast.advice import Blank
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import note, print_json, print_text
 from dynafast.cli.pasting import cluster_command
 from dynafast.cli.waiting import CHANGE_S, PAUSE_S, TELL_S, poll
+from dynafast.text.advice import Blank
 from dynafast.web.outages import join_command
 
 # The members claim vacant seats after 15 s. If they then claim none for so long, something needs an operator.

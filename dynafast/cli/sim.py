@@ -15,14 +15,13 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from dynafast.advice import command_line
 from dynafast.cli.durations import Duration
 from dynafast.cli.explore import explore_seeds, replay_schedule
 from dynafast.cli.main import Exit
 from dynafast.cli.options import json_option
 from dynafast.cli.output import print_json
 from dynafast.errors import ConfigError
-from dynafast.limits import REGIONS_MAX_COUNT
+from dynafast.protocol.limits import REGIONS_MAX_COUNT
 from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_regions, draw_workloads, draws_primary, named_faults
@@ -31,6 +30,7 @@ from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, lacking, play, scenarios
 from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
+from dynafast.text.advice import command_line
 from dynafast.web.player import player
 
 FAILED = 1

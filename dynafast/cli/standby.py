@@ -21,8 +21,8 @@ from dynafast.copies.driver import run
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import Meter
 from dynafast.errors import ConfigError, IncompleteError, RefusedError
-from dynafast.log_queue import queue_stderr
-from dynafast.standby import ClusterRole, Phase
+from dynafast.protocol.standby import ClusterRole, Phase
+from dynafast.system.log_queue import queue_stderr
 
 
 @click.command()

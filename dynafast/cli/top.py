@@ -19,8 +19,8 @@ from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import print_json, screen_width, table_lines
 from dynafast.client.top import read_top
 from dynafast.errors import NotReachedError, RequestTimeoutError
-from dynafast.terminal import escaped, unescaped
-from dynafast.wording import count_text, duration_text, latency_text, waits_text
+from dynafast.system.terminal import escaped, unescaped
+from dynafast.text.wording import count_text, duration_text, latency_text, waits_text
 
 REFRESH_S = 1.0
 DEFAULT_ROWS = 10

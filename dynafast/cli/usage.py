@@ -12,7 +12,7 @@ from dynafast.cli.output import print_json, print_table, print_text
 from dynafast.cli.progress import reporting
 from dynafast.client.usage import Survey
 from dynafast.copies.pipeline import Progress
-from dynafast.wording import count_text, size_text
+from dynafast.text.wording import count_text, size_text
 
 
 @click.command()

@@ -14,7 +14,7 @@ from dynafast.cli.output import open_stdout
 from dynafast.client.feed.cursor import REMEDY
 from dynafast.client.feed.text import change_fields, cursor_text, parse_cursor
 from dynafast.errors import BadCursorError, FeedGapError
-from dynafast.files import private
+from dynafast.system.files import private
 
 SAVE_S = 1.0  # between two saves of the cursor, each of which costs an fsync
 

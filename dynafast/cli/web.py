@@ -6,12 +6,12 @@ from pathlib import Path
 import click
 
 from dynafast import Client
-from dynafast.address import Address
 from dynafast.cli.addresses import check_nodes
 from dynafast.cli.http import announce, needing, server_options
 from dynafast.cli.options import renewable_token
 from dynafast.client.secure import Token
 from dynafast.errors import NotReachedError, RequestTimeoutError
+from dynafast.protocol.address import Address
 
 LISTEN = "127.0.0.1:7480"
 CHECK_S = 2.0

@@ -22,7 +22,7 @@ from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue, GetResult
 from dynafast.errors import DynafastError, TooLargeError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, database_prefix
-from dynafast.wording import JANITOR_KEY
+from dynafast.text.wording import JANITOR_KEY
 
 PROBED_ITEMS = 20
 _NOT_ORDINARY = (ATOMIC_PREFIX, ITEM_PREFIX)

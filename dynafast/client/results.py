@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Literal, NamedTuple, Self, SupportsIndex
 from dynafast._ext.client.messages import Found, Written
 from dynafast._ext.clock import to_seconds
 from dynafast.errors import ConflictError
-from dynafast.wording import count_text
+from dynafast.text.wording import count_text
 
 Resolver = Callable[[list[bytes]], bytes]
 Restored = Literal["written", "left", "deleted"]  # what `Client.restore_many` did with a key

@@ -7,10 +7,10 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
-from dynafast.address import DEFAULT_ADDRESS, parse_address, split_addresses
 from dynafast.errors import ConfigError
+from dynafast.protocol.address import DEFAULT_ADDRESS, parse_address, split_addresses
 from dynafast.security.filter import Filter
-from dynafast.tokens import renewable_token
+from dynafast.security.tokens import renewable_token
 
 SCHEME = "tls://"
 Token = str | Callable[[], str] | None

@@ -20,9 +20,9 @@ from typing import Any
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.driver import RECEIVE_S
 from dynafast._ext.client.link import Link
-from dynafast.address import parse_address
 from dynafast.client.schedulers import Events, Masks, current_scheduler
 from dynafast.client.tcp import progress
+from dynafast.protocol.address import parse_address
 from dynafast.security.filter import Filter
 
 RECEIVE_SIZE = 64 * 1024

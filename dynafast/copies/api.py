@@ -21,7 +21,7 @@ from dynafast.copies.pipeline import OnProgress, Progress
 from dynafast.copies.results import RestoreResult, TableOutcome
 from dynafast.dynamodb.layout import is_table_name
 from dynafast.errors import AccessDeniedError, BackupError, ConfigError, IncompleteError
-from dynafast.tokens import claim
+from dynafast.security.tokens import claim
 
 __all__ = ["BackupResult", "Progress", "RestoreResult", "TableOutcome", "backup", "covered_prefix", "mirror", "restore"]
 

@@ -20,7 +20,7 @@ from dynafast.copies.pipeline import Page, paged, retried
 from dynafast.copies.sink import States
 from dynafast.copies.states import State
 from dynafast.errors import DynafastError, RefusedError
-from dynafast.wording import count_text, key_text
+from dynafast.text.wording import count_text, key_text
 
 _RESET_ADVICE = "To get the file's count, run dynafast counter reset KEY --to COUNT"
 

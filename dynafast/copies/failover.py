@@ -15,7 +15,7 @@ from dynafast.copies.pipeline import Meter, awaited
 from dynafast.copies.promotion import repair
 from dynafast.copies.sources import definitions
 from dynafast.errors import IncompleteError, RefusedError
-from dynafast.hosts import Member, by_host
+from dynafast.text.hosts import Member, by_host
 
 PAUSE_S = 0.5
 

@@ -17,14 +17,14 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from dynafast._ext.request.counting import Quorums
-from dynafast.backoff import Backoff
 from dynafast.client.calls import Call, Step
 from dynafast.client.feed.scan import Absent
 from dynafast.copies.jobs import Job, first_of, now, of_source, sleep, spawn
 from dynafast.copies.pipeline import TRANSIENT
 from dynafast.errors import RefusedError
 from dynafast.protocol import all_nodes
-from dynafast.wording import count_text
+from dynafast.protocol.backoff import Backoff
+from dynafast.text.wording import count_text
 
 TIMEOUT_S = 30.0  # without progress, by default
 POLL = Backoff(0.1, 1.0)

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from math import inf
 from typing import Any, NamedTuple
 
-from dynafast.backoff import Backoff
 from dynafast.client.calls import Call
 from dynafast.copies.jobs import Job, now, of_source, sleep
 from dynafast.copies.pipeline import awaited
-from dynafast.hosts import by_host
+from dynafast.protocol.backoff import Backoff
+from dynafast.text.hosts import by_host
 
 POLL = Backoff(0.2, 0.5)
 

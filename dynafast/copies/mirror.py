@@ -15,7 +15,6 @@ from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms
 from dynafast._ext.states import StatePage, merge_runs
-from dynafast.backoff import Backoff
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.apply import REQUEST_SIZE, Writer, is_final
 from dynafast.client.calls.items import JANITOR_ITEMS
@@ -42,7 +41,8 @@ from dynafast.errors import (
     UnavailableError,
 )
 from dynafast.protocol import FEED_KEYS_MAX, Op, all_nodes
-from dynafast.standby import ClusterRole, Phase
+from dynafast.protocol.backoff import Backoff
+from dynafast.protocol.standby import ClusterRole, Phase
 
 ACTOR = 0x3D17_0000_0000_0000  # plus the term: the actor of all that mirrors write
 COUNTER_BITS = 40  # of one generation, which fills the bits above them

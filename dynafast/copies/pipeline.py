@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
-from dynafast.backoff import Backoff
 from dynafast.client.calls import batches
 from dynafast.client.calls.apply import State
 from dynafast.client.feed.consumer import obstacle_of
 from dynafast.copies.jobs import Job, Task, first_of, now, sleep, spawn
 from dynafast.errors import NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError
+from dynafast.protocol.backoff import Backoff
 
 ATTEMPTS_COUNT = 3  # at one obstacle
 RETRY = Backoff(1.0, 4.0)

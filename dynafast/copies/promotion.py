@@ -13,7 +13,7 @@ from dynafast.copies.operations import new_context, perform
 from dynafast.copies.pipeline import Meter
 from dynafast.copies.sources import definitions
 from dynafast.errors import DynafastError, RefusedError
-from dynafast.standby import ClusterRole, Phase
+from dynafast.protocol.standby import ClusterRole, Phase
 
 REPAIR_TRIES = 3
 

@@ -11,7 +11,7 @@ from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.dynamodb.streams.redaction import without_records
 from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, database_prefix
-from dynafast.wording import key_text
+from dynafast.text.wording import key_text
 
 __all__ = [
     "ATOMIC_ITEMS",

@@ -12,7 +12,6 @@ import click
 import trio
 
 from dynafast import AsyncClient
-from dynafast.children import python_command
 from dynafast.demo.corpus import Corpus
 from dynafast.demo.paced import run_paced_load
 from dynafast.demo.report import describe, open_teller, show_report
@@ -20,6 +19,7 @@ from dynafast.demo.sessions import write_on_both_sides
 from dynafast.demo.steps import Client, Outcome, Run, Teller
 from dynafast.errors import DynafastError, RequestError
 from dynafast.protocol import GONE
+from dynafast.system.children import python_command
 from dynafast.testing import Cluster, ClusterError, Node
 
 REPLICAS, QUORUM = 3, 2  # N, and R = W

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 
 # Folders in the standard library that are no part of it: installed packages, and files that Python has compiled.
 FOREIGN_FOLDERS = frozenset({"site-packages", "dist-packages", "__pycache__"})

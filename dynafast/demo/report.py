@@ -10,7 +10,7 @@ import click
 from dynafast.cli.output import print_table
 from dynafast.demo.corpus import Corpus
 from dynafast.demo.steps import Measurements, Outcome
-from dynafast.terminal import escaped, unescaped
+from dynafast.system.terminal import escaped, unescaped
 
 SHOWN_MAX = 10  # failures, and as many mismatches, that are printed one by one
 QUARTERS = 4

@@ -16,7 +16,7 @@ from dynafast.client.streams import Streams
 from dynafast.dynamodb.items import times
 from dynafast.dynamodb.scheduler import Done, Run, Scheduler
 from dynafast.dynamodb.steps import Context, Follow, Operation
-from dynafast.monotonic import monotonic_s
+from dynafast.system.monotonic import monotonic_s
 
 _tasks: set[asyncio.Future[Any]] = set()  # the event loop does not keep a task alive
 

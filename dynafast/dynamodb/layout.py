@@ -9,7 +9,7 @@ import json
 import re
 from typing import NamedTuple
 
-from dynafast.wording import JANITOR_KEY as JANITOR_KEY
+from dynafast.text.wording import JANITOR_KEY as JANITOR_KEY
 
 CATALOG_KEY = b""
 ITEMS, REGISTERS = "items", "transactions"

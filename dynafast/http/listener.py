@@ -8,11 +8,11 @@ import time
 from pathlib import Path
 from typing import Self
 
-from dynafast.address import Address, is_loopback
 from dynafast.errors import ConfigError
-from dynafast.keepalive import keep_alive
+from dynafast.protocol.address import Address, is_loopback
 from dynafast.security.authority import NODE_CERTIFICATE, NODE_KEY
 from dynafast.security.bundle import read_bundle
+from dynafast.system.keepalive import keep_alive
 
 EXPIRY_METRIC = "dynafast_https_certificate_expiry_seconds"
 EXPIRY_HELP = "Time until this server's own certificate expires."

@@ -8,7 +8,7 @@ from typing import Any
 import uvicorn
 
 from dynafast.http.listener import STOP_S, Listener
-from dynafast.log_queue import queue_stderr
+from dynafast.system.log_queue import queue_stderr
 
 
 class _Server(uvicorn.Server):

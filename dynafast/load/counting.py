@@ -12,12 +12,12 @@ from random import Random
 from dynafast._ext.load.counts import Counts
 from dynafast._ext.load.driver import KIND_NAMES, clock_ns
 from dynafast._ext.load.keys import Keys
-from dynafast.address import Address
 from dynafast.client.aio import AsyncClient
 from dynafast.client.secure import SCHEME
 from dynafast.errors import DynafastError, RequestError
 from dynafast.load.plan import Plan
 from dynafast.load.result import FAILED
+from dynafast.protocol.address import Address
 
 
 class CounterDriver:

@@ -10,7 +10,7 @@ from dynafast.load.result import FAILED, Result, successes
 from dynafast.load.settings import Settings
 from dynafast.load.sla import Verdict, ms_text
 from dynafast.load.watch import LongWait
-from dynafast.wording import count_text, latency_text
+from dynafast.text.wording import count_text, latency_text
 
 BUSY_CORES = 0.85  # a worker that uses more has no time to spare
 LAG_MIN_MS = 1.0

@@ -7,7 +7,7 @@ from typing import NamedTuple, Self
 
 from dynafast.errors import ConfigError
 from dynafast.load.histogram import Histogram, share_of
-from dynafast.wording import count_text
+from dynafast.text.wording import count_text
 
 LIMIT_MAX_MS = 120_000  # a histogram cannot tell longer latencies apart
 _UNITS_MS = {"us": 0.001, "ms": 1, "s": 1000}

@@ -4,9 +4,9 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from dynafast.address import parse_address
 from dynafast.load.errors import LoadError
-from dynafast.wording import size_text
+from dynafast.protocol.address import parse_address
+from dynafast.text.wording import size_text
 
 OVERHEAD = 150  # bytes allowed for the metadata of a record and its entry in the expiry index
 HEADROOM = 2  # for compaction, as in docs/operations/sizing.md

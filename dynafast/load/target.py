@@ -8,9 +8,9 @@ from typing import Any
 
 from dynafast._ext.client.messages import hello
 from dynafast._ext.codec import dumps, frame
-from dynafast.address import parse_address
 from dynafast.client.counters.layout import GRACE_MS
 from dynafast.errors import ConfigError
+from dynafast.protocol.address import parse_address
 
 Endpoint = tuple[str, int]  # a numeric host, and a port
 

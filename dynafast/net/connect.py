@@ -7,9 +7,9 @@ from functools import partial
 
 import trio
 
-from dynafast.address import RELAY_VARIABLE, Address
 from dynafast.net.credentials import ReloadableCredentials
 from dynafast.net.names import Names
+from dynafast.protocol.address import RELAY_VARIABLE, Address
 from dynafast.security.tls import Tls, shake_hands
 
 RECEIVE_SIZE = 64 * 1024

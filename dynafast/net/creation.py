@@ -5,7 +5,6 @@ from functools import partial
 
 import trio
 
-from dynafast.address import is_loopback
 from dynafast.config import Settings, default_name
 from dynafast.core.cluster import identity
 from dynafast.errors import ConfigError
@@ -14,6 +13,7 @@ from dynafast.net.logs import configure_logging
 from dynafast.net.roster import Member, refuse_workers_folder
 from dynafast.net.start import create_cluster
 from dynafast.net.workers import count_workers, open_roster
+from dynafast.protocol.address import is_loopback
 from dynafast.storage.rocks import RocksStore
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Protocol
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.access import Pass, Validity
 from dynafast.core.connections.access import Credentials
+from dynafast.protocol.access import Pass, Validity
 from dynafast.security.tls import Tls
 from dynafast.shell.handshakes import Handshake
 

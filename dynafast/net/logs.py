@@ -1,4 +1,4 @@
-"""Sets up the log of ``dynafast serve``: one line per event on stderr, behind `dynafast.log_queue`."""
+"""Sets up the log of ``dynafast serve``: one line per event on stderr, behind `dynafast.system.log_queue`."""
 
 import logging
 import sys
@@ -7,8 +7,8 @@ from typing import TextIO, cast
 import structlog
 
 from dynafast.errors import without_tokens
-from dynafast.log_queue import queue_stderr
-from dynafast.terminal import unescaped
+from dynafast.system.log_queue import queue_stderr
+from dynafast.system.terminal import unescaped
 
 
 class _CurrentStderr:

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Self
 
 from dynafast.errors import ConfigError, StoreError, StoreFormatError
-from dynafast.files import private
 from dynafast.storage.locking import DirectoryLock, make_directory, make_private, sync_directory
+from dynafast.system.files import private
 
 FILE = "workers.json"
 _UNFINISHED = FILE + ".new"

@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 import trio
 
 from dynafast._ext.codec import dumps, loads
-from dynafast.children import python_command
 from dynafast.core.redis.steps import Run
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, RequestError
 from dynafast.scripts import LIMIT_S, OUT_OF_MEMORY
+from dynafast.system.children import python_command
 
 WAITING_MAX = 1000
 WAITING_BYTES_MAX = 64 * 1024 * 1024

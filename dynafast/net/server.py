@@ -21,7 +21,6 @@ import trio
 
 from dynafast._ext.storage.readers import ReaderPool
 from dynafast._ext.wire.connection import Connection
-from dynafast.address import Address, is_loopback, parse_address
 from dynafast.config import ClusterConfig, Settings, default_name, duration_s
 from dynafast.core.cluster import identity
 from dynafast.core.connections.closures import Closures
@@ -32,10 +31,6 @@ from dynafast.core.health.log_losses import LogLosses
 from dynafast.core.health.readiness import Readiness
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
-from dynafast.keepalive import keep_alive
-from dynafast.limits import TIMEOUT_MAX_MS
-from dynafast.log_queue import lost_lines
-from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
 from dynafast.net.connect import connect
 from dynafast.net.credentials import ReloadableCredentials, load_credentials
@@ -52,6 +47,8 @@ from dynafast.net.start import Start, begin, dispute
 from dynafast.net.supervisor_messages import Supervision
 from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
+from dynafast.protocol.address import Address, is_loopback, parse_address
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.shell.handshakes import PAUSE_NS, Handshakes
 from dynafast.shell.sync_interval import SyncInterval
 from dynafast.shell.tick_loop import TickLoop
@@ -62,6 +59,9 @@ from dynafast.storage.descriptors import raise_limit
 from dynafast.storage.directory import opening_error
 from dynafast.storage.pacing import Pacing, thread_pacer
 from dynafast.storage.rocks import RocksStore
+from dynafast.system.keepalive import keep_alive
+from dynafast.system.log_queue import lost_lines
+from dynafast.system.monotonic import monotonic_ns
 
 # A thread that has read from the disk waits this long for a busy loop. Python's default is 5 ms. Each waiting thread
 # wakes up once per interval, so a much shorter one spends the processor on context switches.

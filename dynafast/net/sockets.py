@@ -12,7 +12,7 @@ from typing import Protocol
 import trio
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.address import Address
+from dynafast.protocol.address import Address
 
 
 class Make(Protocol):

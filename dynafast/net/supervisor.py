@@ -21,12 +21,12 @@ from typing import Any
 import structlog
 import trio
 
-from dynafast.backoff import Backoff
-from dynafast.children import python_command
 from dynafast.errors import ConfigError, DynafastError, RefusedError, WorkerFailedError
 from dynafast.net.notify import notify
 from dynafast.net.signals import handled
+from dynafast.protocol.backoff import Backoff
 from dynafast.storage.cgroup import usable_cores
+from dynafast.system.children import python_command
 
 FAILED = "failed"  # the first word of what a worker prints if it ends by an error
 COMMAND = (*python_command("dynafast"), "worker")

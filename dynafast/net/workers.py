@@ -22,15 +22,15 @@ from itertools import combinations
 import structlog
 import trio
 
-from dynafast.address import Address, parse_address
-from dynafast.advice import command_line
 from dynafast.config import Settings, default_name
 from dynafast.errors import ConfigError, RefusedError
-from dynafast.hosts import worker_index
 from dynafast.net.logs import configure_logging
 from dynafast.net.roster import Member, Roster
 from dynafast.net.signals import ignore_early
 from dynafast.net.supervisor import COMMAND, RestartPolicy, Supervisor, Worker, automatic_count
+from dynafast.protocol.address import Address, parse_address
+from dynafast.text.advice import command_line
+from dynafast.text.hosts import worker_index
 
 LEFT = "left"  # what a worker prints at its end if its node has left the cluster
 WARNINGS_MAX = 3  # that a worker shows for its neighbours

@@ -18,7 +18,7 @@ from dynafast._ext.data.values import CommandError
 from dynafast.core.redis.replies import Reply, is_error
 from dynafast.core.redis.steps import Run
 from dynafast.core.redis.table import Words
-from dynafast.limits import FRAME_MAX
+from dynafast.protocol.limits import FRAME_MAX
 from dynafast.scripts import MEMORY_MAX, cjson
 
 # These bytes of compiled scripts and garbage may stay between two calls.

@@ -27,13 +27,13 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from dynafast.access import Level
-from dynafast.advice import command_line
 from dynafast.errors import ConfigError
-from dynafast.files import private
 from dynafast.protocol import is_label
+from dynafast.protocol.access import Level
 from dynafast.security.bundle import read_bundle
 from dynafast.security.certificates import WITHDRAWN, WITHDRAWN_BEGIN, WITHDRAWN_END, id_of, read_withdrawn
+from dynafast.system.files import private
+from dynafast.text.advice import command_line
 
 AUTHORITY_DAYS = 20 * 365
 NODE_DAYS = 3 * 365

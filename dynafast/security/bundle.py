@@ -7,7 +7,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
-from dynafast.access import Validity
+from dynafast.protocol.access import Validity
 
 
 def read_bundle(path: Path) -> list[x509.Certificate]:

@@ -16,8 +16,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.access import NOBODY, Level, Pass, Rejection
 from dynafast.errors import AccessDeniedError, ConfigError
+from dynafast.protocol.access import NOBODY, Level, Pass, Rejection
 from dynafast.security.authority import ALGORITHM, AUTHORITY, CA_NAME_PREFIX, NODE_CERTIFICATE, NODE_KEY, token_key
 from dynafast.security.bundle import ca_id, issuers, read_bundle, validity
 from dynafast.security.certificates import WITHDRAWN, check_node, id_of, is_for_node, read_withdrawn

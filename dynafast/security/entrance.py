@@ -4,7 +4,7 @@ import ssl
 from collections.abc import Callable
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.access import Pass
+from dynafast.protocol.access import Pass
 from dynafast.security.tls import Tls
 
 HANDSHAKE = 0x16  # the first byte of a TLS connection. No frame and no redis command begins with it

@@ -35,7 +35,7 @@ from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
 from dynafast.client.calls.misses import Miss
 from dynafast.errors import DynafastError, UnavailableError
-from dynafast.limits import SUSPICION_MAX_MS, TIMEOUT_MAX_MS
+from dynafast.protocol.limits import SUSPICION_MAX_MS, TIMEOUT_MAX_MS
 from dynafast.sessions.ids import ID_SIZE, dated_id, is_dated_in, is_id, login_of, next_id, original_id, stand_in_id
 from dynafast.sessions.records import Record, Records, Steps
 from dynafast.sessions.values import Marker, Save, same_change, sharing

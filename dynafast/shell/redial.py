@@ -3,9 +3,9 @@
 from collections import deque
 from collections.abc import Callable, Mapping
 
-from dynafast.backoff import Backoff
 from dynafast.core.health.failure_detector import PATIENCE_MIN_NS
 from dynafast.core.membership.join_server import AWAY_NS
+from dynafast.protocol.backoff import Backoff
 
 REDIAL_NS = Backoff(50_000_000, 1_000_000_000)
 REASONS_MAX = 16  # remembered for each peer, whose seeds and addresses may fail in turn

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from dynafast.core.node import Node
-from dynafast.limits import TIMEOUT_DEFAULT_MS
+from dynafast.protocol.limits import TIMEOUT_DEFAULT_MS
 from dynafast.shell.redial import RedialPolicy
 from dynafast.shell.sync_interval import SyncInterval
 

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import cast
 
-from dynafast import messages
 from dynafast._ext.codec import dumps, loads
 from dynafast.core.background.agenda import Agenda
 from dynafast.core.background.runner import BackgroundRunner
@@ -16,7 +15,7 @@ from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
-from dynafast.protocol import Op, Status
+from dynafast.protocol import Op, Status, messages
 from dynafast.sim.bugs.patches import Function, nothing
 from dynafast.sim.machines.world import MS, SECOND, World
 

@@ -1,10 +1,10 @@
 """Reports a run: as lines for people, or as one JSON object."""
 
 from dynafast._ext.keys import position_of
-from dynafast.advice import command_line
 from dynafast.protocol import partition_at
 from dynafast.sim.run import Result
 from dynafast.sim.workloads.ranges import label
+from dynafast.text.advice import command_line
 
 HISTORY_LINES = 60  # the last lines of a key's history that a report shows: things go wrong at the end
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from random import random
 
-from dynafast.limits import MEMORY_DEFAULT_MIB, MEMORY_MIN_MIB
+from dynafast.protocol.limits import MEMORY_DEFAULT_MIB, MEMORY_MIN_MIB
 
 MIB = 1024 * 1024
 MEMTABLES = 3  # one takes writes, one is being flushed, and one absorbs bursts while writers are throttled

@@ -21,7 +21,7 @@ from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.database import Database
 from dynafast.storage.interface import Family
 from dynafast.storage.reserve import RESERVE_MAX
-from dynafast.wording import size_text
+from dynafast.text.wording import size_text
 
 BASE_RATE = 50_000  # bytes per second that forced compaction may write,
 WRITE_SHARE = 0.1  # plus this share of what the store accepts meanwhile

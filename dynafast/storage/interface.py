@@ -12,7 +12,7 @@ from enum import Enum, StrEnum
 from typing import Final, NamedTuple, Protocol
 
 from dynafast.errors import CorruptRecordError, InvariantViolation, StoreError
-from dynafast.limits import KEY_MAX
+from dynafast.protocol.limits import KEY_MAX
 
 SCAN_SIZE = 256 * 1024  # bytes of values after which a scan returns early, since all requests wait for it
 SCAN_COUNT_MAX = 1 << 20  # `Store.scan_limit` on a fast disk

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dynafast.errors import StoreError
-from dynafast.files import private
 from dynafast.storage.logs import framed, records
+from dynafast.system.files import private
 
 _DELETED_FILE, _NEW_FILE, _FAMILY = 6, 103, 200
 _SAFE_TO_IGNORE = 1 << 13  # tags with this bit are followed by one string

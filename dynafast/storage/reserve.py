@@ -16,8 +16,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from dynafast.files import private
 from dynafast.storage.budget import MIB
+from dynafast.system.files import private
 
 FILE = "RESERVE"
 RESERVE_MIN = 8 * MIB  # enough to open a store that was stopped cleanly; the reserve grows in multiples of this

@@ -15,7 +15,7 @@ endpoint for boto3. The marker ``dynafast`` passes them the arguments of `Cluste
 
 from importlib.util import find_spec
 
-from dynafast.children import python_command
+from dynafast.system.children import python_command
 from dynafast.testing.cluster import Cluster
 from dynafast.testing.load import run_load, run_load_async
 from dynafast.testing.processes import ClusterError, Gateway, Node

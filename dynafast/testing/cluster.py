@@ -17,7 +17,7 @@ from dynafast.client.blocking import Client
 from dynafast.client.maps.options import Quorums
 from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
-from dynafast.files import private
+from dynafast.system.files import private
 from dynafast.testing.network import Group, Network, as_nodes, numbered, place_of
 from dynafast.testing.processes import ClusterError, Gateway, Node, Server
 from dynafast.testing.reaper import Reaper, signals_delayed
@@ -265,7 +265,7 @@ class Cluster:
 
     def make_keys(self) -> None:
         """Give a cluster without TLS a CA. Nodes use TLS once they start with the options of `keys_of`."""
-        from dynafast.access import Level  # here: most tests need no keys
+        from dynafast.protocol.access import Level  # here: most tests need no keys
         from dynafast.security.authority import Authority
 
         self.authority = Authority.create(self.folder / "keys")

@@ -10,11 +10,11 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from dynafast.address import parse_address
-from dynafast.children import python_command
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError
-from dynafast.files import private
+from dynafast.protocol.address import parse_address
+from dynafast.system.children import python_command
+from dynafast.system.files import private
 from dynafast.testing.cluster import Cluster
 from dynafast.testing.ports import HOST, Claims
 from dynafast.testing.processes import ClusterError, Gateway, Node, Server

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from dynafast.address import RELAY_VARIABLE, parse_address
+from dynafast.protocol.address import RELAY_VARIABLE, parse_address
 from dynafast.testing.processes import ClusterError, Node
 
 Group = Node | Iterable[Node]

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from dynafast.children import python_command
 from dynafast.errors import DynafastError
+from dynafast.system.children import python_command
 from dynafast.testing.reaper import signals_delayed
 
 STOP_TIMEOUT_S = 15.0

@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from dynafast.address import is_loopback, parse_address
 from dynafast.errors import ConfigError, DynafastError, NotReachedError
+from dynafast.protocol.address import is_loopback, parse_address
 from dynafast.testing.dev import DevCluster, is_former
 from dynafast.testing.ports import socket_name
 from dynafast.testing.processes import ClusterError, Node

@@ -6,7 +6,7 @@ from math import ceil
 
 from dynafast.load.histogram import Histogram
 from dynafast.load.sla import Sla, ms_text
-from dynafast.wording import count_text
+from dynafast.text.wording import count_text
 
 PERIODS_MAX = 12  # rows of the table
 SLICES_PER_PERIOD = 5  # a plot needs more points than the table has rows

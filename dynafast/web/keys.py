@@ -10,11 +10,11 @@ from starlette.responses import Response
 from dynafast._ext.clock import to_seconds
 from dynafast.client.results import GetResult
 from dynafast.errors import BadContextError, BadRequestError, TooLargeError
-from dynafast.limits import VALUE_MAX
+from dynafast.protocol.limits import VALUE_MAX
+from dynafast.text.wording import parse_duration
 from dynafast.web.access import Visitors
 from dynafast.web.queries import parameters
 from dynafast.web.responses import problem, streamed
-from dynafast.wording import parse_duration
 
 CONTEXT = "Dynafast-Context"  # of a read, for the write that is to replace what was read
 _TOKEN = re.compile(r"[0-9]{1,19}")

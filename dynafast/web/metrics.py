@@ -10,8 +10,8 @@ from prometheus_client.registry import Collector, CollectorRegistry
 
 from dynafast.http.listener import EXPIRY_HELP, EXPIRY_METRIC
 from dynafast.protocol import ERRORS
+from dynafast.text.wording import CERTIFICATE_WARNING, OVERLOAD_WARNING
 from dynafast.web.view import State
-from dynafast.wording import CERTIFICATE_WARNING, OVERLOAD_WARNING
 
 Told = Mapping[str, Any]  # a node's answer to STATUS
 

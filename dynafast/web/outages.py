@@ -2,11 +2,11 @@
 
 from collections.abc import Collection, Iterator, Sequence
 
-from dynafast.address import host_of, is_loopback
-from dynafast.advice import Blank, command_line
 from dynafast.client.secure import SCHEME
-from dynafast.hosts import Member, by_host, removal_flag, silent_regions, worker_index
 from dynafast.protocol import Status
+from dynafast.protocol.address import host_of, is_loopback
+from dynafast.text.advice import Blank, command_line
+from dynafast.text.hosts import Member, by_host, removal_flag, silent_regions, worker_index
 
 
 def _workers_count(host: str, members: Sequence[Member]) -> int | None:

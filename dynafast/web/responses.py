@@ -9,9 +9,9 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, StreamingResponse
 
-from dynafast.advice import without_degrade
 from dynafast.errors import DynafastError, NotReachedError, RequestError, UnavailableError, without_tokens
 from dynafast.protocol import Next, meaning
+from dynafast.text.advice import without_degrade
 
 PIECE_SIZE = 64 * 1024  # of a large response
 

@@ -19,15 +19,15 @@ from dynafast._ext.keys import item_key
 from dynafast.client.kinds import counter_window_ms
 from dynafast.client.results import AtomicValue, GetResult, Version
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, TooLargeError, UnavailableError
-from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, Op, database_prefix
-from dynafast.tokens import claim
+from dynafast.protocol.limits import KEY_MAX
+from dynafast.security.tokens import claim
+from dynafast.text.wording import key_text
 from dynafast.web.access import token_of
 from dynafast.web.queries import BYTES, parameters
 from dynafast.web.replicas import copy_of, fingerprint, verdict
 from dynafast.web.responses import problem
 from dynafast.web.view import RESPONSE_S, Place, State, View
-from dynafast.wording import key_text
 
 ITEMS_SHOWN = 20
 CHARACTERS_SHOWN = 200

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from dynafast.hosts import collective_names, node_warnings
+from dynafast.text.hosts import collective_names, node_warnings
+from dynafast.text.wording import garbage_text, streaming_text
 from dynafast.web.outages import outage_warnings
-from dynafast.wording import garbage_text, streaming_text
 
 SHOWN_MAX = 50
 NODES_MAX = 5  # that a sentence lists, or whose pending work is described

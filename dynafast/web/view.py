@@ -18,10 +18,10 @@ import anyio
 from dynafast import AsyncClient
 from dynafast.client.top import read_top
 from dynafast.errors import AccessDeniedError, DynafastError, NotReachedError
-from dynafast.hosts import by_host
 from dynafast.protocol import NO_NODE
+from dynafast.text.hosts import by_host
+from dynafast.text.wording import availability_lines, region_text
 from dynafast.web.sentences import sentences
-from dynafast.wording import availability_lines, region_text
 
 FRESH_S = 0.5  # a collection is shown again for so long
 RESPONSE_S = 1.5  # a node that has not responded by then is shown as silent

@@ -13,10 +13,10 @@ from botocore.httpsession import URLLib3Session
 from urllib3 import HTTPResponse
 
 import dynafast
-from dynafast.access import Level
 from dynafast.copies.backups import bucket
 from dynafast.copies.backups.locations import backups_at
 from dynafast.copies.blocks import MARK
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster
 from tests.cli.backups import at, between_runs, client, s3, url, verified  # noqa: F401
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture

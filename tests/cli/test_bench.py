@@ -10,8 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from dynafast.access import Level
 from dynafast.load.workload import WORKLOADS
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster
 from dynafast.testing.processes import without_overridden
 from tests.client.server import wait_until

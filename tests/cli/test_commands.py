@@ -25,8 +25,8 @@ from dynafast.errors import (
     UnavailableError,
     WriteUncertainError,
 )
-from dynafast.limits import KEY_MAX, VALUE_MAX
-from dynafast.wording import size_text
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
+from dynafast.text.wording import size_text
 from tests.cli.conftest import CLUSTER, CONFIG, MEMBER, STATUS_RESULT, Command, Done, StatusNode
 from tests.client.fake import GET, PUT, Fail, Node, Twist
 

@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from dynafast.address import Address
 from dynafast.config import (
     LABEL_MAX,
     SETTINGS,
@@ -17,6 +16,7 @@ from dynafast.config import (
     load,
 )
 from dynafast.errors import ConfigError
+from dynafast.protocol.address import Address
 
 
 def test_load_value_comes_from_flag_then_environment_then_file_then_default(tmp_path: Path) -> None:

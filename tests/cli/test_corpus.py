@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from dynafast.demo.corpus import collect, standard_library
-from dynafast.limits import VALUE_MAX
+from dynafast.protocol.limits import VALUE_MAX
 
 
 def _write(path: Path, data: bytes = b"x") -> None:

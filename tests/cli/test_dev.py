@@ -13,8 +13,8 @@ import boto3
 import pytest
 import redis
 
-from dynafast.address import parse_address
 from dynafast.errors import ConfigError
+from dynafast.protocol.address import parse_address
 from dynafast.testing import dev as library
 from dynafast.testing.dev import DevCluster, Ports
 from tests.cluster.load import eventually

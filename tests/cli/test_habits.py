@@ -13,7 +13,7 @@ from dynafast.cli.durations import Duration
 from dynafast.cli.main import cli
 from dynafast.config import check_duration, duration_s
 from dynafast.errors import ConfigError
-from dynafast.wording import parse_duration
+from dynafast.text.wording import parse_duration
 from tests.client.fake import PUT
 
 

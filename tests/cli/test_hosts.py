@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.hosts import shared_address_warnings
+from dynafast.text.hosts import shared_address_warnings
 from dynafast.web.outages import outage_warnings
 from tests.cli.conftest import DEAD, MEMBER
 from tests.cli.large_cluster import status_of

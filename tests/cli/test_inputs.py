@@ -13,7 +13,7 @@ import dynafast
 from dynafast.cli.variables import known_names, near_misses
 from dynafast.config import load
 from dynafast.security.authority import Authority
-from dynafast.tokens import read_token, renewable_token
+from dynafast.security.tokens import read_token, renewable_token
 from tests.sources import ROOT
 
 

@@ -7,12 +7,12 @@ import subprocess
 
 import pytest
 
-from dynafast.access import Level
-from dynafast.advice import Blank, command_line
 from dynafast.cli.main import _COMMANDS
 from dynafast.cli.output import print_text
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
+from dynafast.text.advice import Blank, command_line
 from tests.sources import ROOT, python_nodes
 from tests.tools import need
 
@@ -37,7 +37,7 @@ def test_no_command_is_built_as_text():
             parts = node.values[:-1] if isinstance(node, ast.JoinedStr) else []
             texts = [part.value for part in parts if isinstance(part, ast.Constant)]
             found += [(path.name, text) for text in texts if OPEN_COMMAND.search(text)]
-    assert found == [], "build these with dynafast.advice.command_line"
+    assert found == [], "build these with dynafast.text.advice.command_line"
 
 
 def test_a_command_is_never_wrapped(capsys, monkeypatch):

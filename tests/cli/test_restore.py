@@ -22,7 +22,6 @@ from dynafast import RefusedError, Version
 from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import item_key, split_item
 from dynafast._ext.states import StatePage
-from dynafast.access import Level
 from dynafast.cli.main import main
 from dynafast.client.calls import Call
 from dynafast.client.calls.apply import State, states_in
@@ -35,6 +34,7 @@ from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.items.locks import Register
 from dynafast.dynamodb.steps import Address
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture

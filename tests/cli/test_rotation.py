@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from dynafast.access import Level, Rejection
 from dynafast.cli.main import Exit, main
 from dynafast.errors import AccessDeniedError, ConfigError
+from dynafast.protocol.access import Level, Rejection
 from dynafast.security import authority as module
 from dynafast.security.authority import AUTHORITY, SECRET, Authority
 from dynafast.security.bundle import read_bundle

@@ -15,7 +15,7 @@ from dynafast.client.calls import Call
 from dynafast.dynamodb.layout import JANITOR_KEY, shard_of
 from dynafast.errors import DynafastError
 from dynafast.testing import Cluster
-from dynafast.wording import key_label
+from dynafast.text.wording import key_label
 
 ODD, ODD_TEXT = b"odd:\x1b[2J[red]\xff\n", r"odd:\x1b[2J[red]\xff\x0a"
 

@@ -1,7 +1,7 @@
 """Clients and nodes read the same monotonic clock."""
 
 from dynafast._ext.client.boottime import monotonic_s
-from dynafast.monotonic import monotonic_ns
+from dynafast.system.monotonic import monotonic_ns
 
 
 def test_the_compiled_clock_agrees_with_that_of_the_nodes() -> None:

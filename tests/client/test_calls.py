@@ -21,7 +21,7 @@ from dynafast import (
     lww,
 )
 from dynafast._ext.client.core import RING_AGE_MAX_S
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 from tests.client.fake import (
     CHECK,
     CLUSTER,

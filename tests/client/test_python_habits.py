@@ -10,7 +10,7 @@ from types import MappingProxyType
 import pytest
 
 from dynafast import AsyncClient, BadRequestError, Client, ConfigError, TooLargeError, Version
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 from dynafast.testing import Cluster
 from tests.client.failures import failures_of
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from dynafast import AsyncClient, Client, ConfigError, UnavailableError, Version, WriteUncertainError
-from dynafast.advice import advice
 from dynafast.protocol import Op
 from dynafast.testing import Cluster
+from dynafast.text.advice import advice
 from tests.client.failures import failures_of
 from tests.client.server import Server, wait_until
 

@@ -10,8 +10,8 @@ import anyio
 import pytest
 
 from dynafast import AsyncClient, Client, DynafastError
-from dynafast.access import Level
 from dynafast.cli.main import main
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY, NODE_CERTIFICATE, NODE_KEY, WITHDRAWN, Authority
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe

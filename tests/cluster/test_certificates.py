@@ -9,8 +9,8 @@ import pytest
 import redis
 
 from dynafast import AccessDeniedError, Client, DynafastError
-from dynafast.access import Level
 from dynafast.cli.main import main
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY, Authority
 from dynafast.testing import Cluster, Node
 from tests.cluster.load import Load, eventually, free_address

@@ -9,13 +9,13 @@ from pathlib import Path
 import cbor2
 import pytest
 
-from dynafast.access import Level
-from dynafast.address import Address, parse_address
 from dynafast.http.listener import Listener
-from dynafast.keepalive import IDLE_S
 from dynafast.protocol import Op
+from dynafast.protocol.access import Level
+from dynafast.protocol.address import Address, parse_address
 from dynafast.security.credentials import NodeCredentials
 from dynafast.security.tls import Tls, dialling_context
+from dynafast.system.keepalive import IDLE_S
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
 from tests.core.harness import framed

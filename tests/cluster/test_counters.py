@@ -11,9 +11,9 @@ import pytest
 import dynafast
 from dynafast import DynafastError, RefusedError, UnavailableError, WriteUncertainError
 from dynafast._ext.clock import from_ms
-from dynafast.access import Level
 from dynafast.cli.main import main
 from dynafast.core.cluster import identity
+from dynafast.protocol.access import Level
 from dynafast.storage.rocks import RocksStore
 from dynafast.testing import Cluster
 from tests.cluster.counters import SOON, add_in_new_lane, fold_completely, names, quick

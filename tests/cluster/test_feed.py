@@ -16,9 +16,9 @@ import redis
 
 from dynafast import AccessDeniedError, AsyncClient, BadCursorError, Client, FeedGapError, RefusedError
 from dynafast._ext.codec import dumps, loads
-from dynafast.access import Level
 from dynafast.client.feed.text import cursor_text
 from dynafast.errors import UnavailableError
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster
 from dynafast.web import guard as guarding
 from tests.cluster.command import run

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from dynafast.address import parse_address
+from dynafast.protocol.address import parse_address
 from dynafast.testing import Cluster
 
 FROZEN_S = 0.8

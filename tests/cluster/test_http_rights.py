@@ -16,8 +16,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from starlette.routing import Route
 
 from dynafast import AccessDeniedError
-from dynafast.access import Level
 from dynafast.dynamodb import operations
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY, NODE_DAYS, Authority
 from dynafast.testing import Cluster
 from dynafast.web.app import make_app

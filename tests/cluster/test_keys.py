@@ -13,8 +13,8 @@ import redis
 from cryptography import x509
 
 from dynafast import AccessDeniedError, Client, ConfigError, DynafastError
-from dynafast.access import Level
 from dynafast.protocol import Op
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY, NODE_CERTIFICATE, NODE_KEY, Authority
 from dynafast.testing import COMMAND, Cluster, ClusterError, Node
 from tests.cluster.load import Load, eventually, free_address

@@ -17,10 +17,10 @@ from botocore.exceptions import ClientError
 import dynafast
 from dynafast import DynafastError, RefusedError, State, Version
 from dynafast._ext.clock import from_ms
-from dynafast.access import Level
 from dynafast.dynamodb.layout import JANITOR_KEY
-from dynafast.limits import VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.protocol.access import Level
+from dynafast.protocol.limits import VALUE_MAX
 from dynafast.testing import Cluster
 from tests.web.conftest import web_of
 

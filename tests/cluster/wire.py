@@ -6,7 +6,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from dynafast._ext.codec import FrameReader, frame
-from dynafast.address import parse_address
+from dynafast.protocol.address import parse_address
 
 WAIT_S = 10.0
 

@@ -12,8 +12,8 @@ from dynafast._ext.states import StatePage
 from dynafast.copies import blocks
 from dynafast.copies.backups import files
 from dynafast.copies.backups.files import Summary
-from dynafast.limits import KEY_MAX
-from dynafast.standby import CURSOR_MAX
+from dynafast.protocol.limits import KEY_MAX
+from dynafast.protocol.standby import CURSOR_MAX
 
 SUMMARY = Summary(1, bytes(16), None, "ab", b"", 1, keys=1)
 MEMORY_MAX = 900 * 1024 * 1024

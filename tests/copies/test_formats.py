@@ -16,7 +16,7 @@ from dynafast.copies.formats.records import Dialect
 from dynafast.copies.formats.rows import check
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Layout, Table
-from dynafast.limits import VALUE_MAX
+from dynafast.protocol.limits import VALUE_MAX
 
 CSV = "id,name\n1,René\n2,Bo\n"
 JSONL = '{"id": "1", "name": "René"}\n{"id": "2", "name": "Bo"}\n'

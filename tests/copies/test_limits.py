@@ -17,7 +17,7 @@ from dynafast.copies.formats.records import CELL_OVERHEAD, COLUMNS_MAX, ROW_MAX
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Layout, Table
 from dynafast.copies.formats.typed import TypedReader
-from dynafast.limits import VALUE_MAX, VERSIONS_MAX_COUNT
+from dynafast.protocol.limits import VALUE_MAX, VERSIONS_MAX_COUNT
 from tests.sources import ROOT
 
 NONE = Doubts([], print)

@@ -4,9 +4,9 @@ import shutil
 
 import pytest
 
-from dynafast import mounts
 from dynafast.copies.backups.locations import backups_at
 from dynafast.errors import BackupError
+from dynafast.system import mounts
 from tests.volumes import list_in, mount_point
 
 

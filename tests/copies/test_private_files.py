@@ -1,10 +1,10 @@
-"""Every file that holds data is created by `dynafast.files.private`."""
+"""Every file that holds data is created by `dynafast.system.files.private`."""
 
 import ast
 import os
 import re
 
-from dynafast.files import private
+from dynafast.system.files import private
 from tests.sources import ROOT
 
 # These write only reports about simulations and benchmarks, and the logs of test clusters.

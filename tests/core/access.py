@@ -3,9 +3,9 @@
 from dataclasses import replace
 from typing import NamedTuple
 
-from dynafast.access import NOBODY, Level, Pass
 from dynafast.errors import AccessDeniedError
 from dynafast.protocol import Op, Role
+from dynafast.protocol.access import NOBODY, Level, Pass
 from tests.core.harness import Cluster, Pipe
 
 FAR = 2**50

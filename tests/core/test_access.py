@@ -3,8 +3,8 @@
 import pytest
 
 from dynafast._ext.keys import item_key
-from dynafast.access import Level
 from dynafast.protocol import ITEM_PREFIX, Op
+from dynafast.protocol.access import Level
 from tests.core.access import Issued, code, encrypted, made
 from tests.core.harness import Cluster, Pipe
 from tests.core.redis import RedisPipe

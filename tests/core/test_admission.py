@@ -9,12 +9,12 @@ from unittest.mock import patch
 
 import pytest
 
-from dynafast import messages
 from dynafast.core.background.admission import GUARANTEED, PAUSE_MAX_NS, SLICE_NS, SPLIT, TICK_NS, Admission, p99
 from dynafast.core.background.chore import Chore
 from dynafast.core.background.controller import SHARE_MIN, TRICKLE
 from dynafast.core.background.load_meter import LoadMeter
 from dynafast.errors import StoreError
+from dynafast.protocol import messages
 from tests.core.harness import Cluster
 
 pytestmark = pytest.mark.slow  # most of these simulate minutes of load

@@ -5,12 +5,11 @@ from typing import Any
 
 import pytest
 
-from dynafast import messages
 from dynafast.core.health.alarms import FULL, REMEMBER_NS, TOLD_MAX, TOLD_SIZE, Alarms, told_sentences
 from dynafast.core.health.refusals import DISK_BEHIND, TOO_MUCH_WORK
 from dynafast.core.requests import scan
 from dynafast.errors import StoreError
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
 from tests.core.harness import Cluster
 from tests.core.stories import put, run_ms
 

@@ -4,9 +4,8 @@ import random
 
 import pytest
 
-from dynafast import messages
 from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
 from dynafast.sim.registry import injected
 from tests.core.harness import Cluster, Member
 from tests.core.stories import alike, contents, count_calls, held, holders, keys_of, okey, put, record, run_ms

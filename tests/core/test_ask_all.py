@@ -1,9 +1,8 @@
 """`ask_all` gathers the responses of several nodes, and calls back once."""
 
-from dynafast import messages
 from dynafast.core.background.conversation import AskAll, Conversations
 from dynafast.errors import NotReachedError
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
 from tests.core.harness import Cluster
 from tests.core.stories import count_calls
 

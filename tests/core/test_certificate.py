@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynafast.access import Rejection, Validity
 from dynafast.core.health.certificate import DAY_MS, Certificate
 from dynafast.core.health.readiness import Readiness
 from dynafast.protocol import Op
+from dynafast.protocol.access import Rejection, Validity
 from tests.core.harness import Cluster
 from tests.core.stories import run_ms
 

@@ -2,11 +2,10 @@
 
 import pytest
 
-from dynafast import messages
 from dynafast._ext.clock import from_ms, to_ms
 from dynafast.core.cluster import identity
 from dynafast.core.health.timekeeper import Timekeeper
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
 from tests.core.harness import EPOCH_MS, MS, Cluster, Member, Pipe
 from tests.core.stories import run_ms
 

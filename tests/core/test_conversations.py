@@ -6,10 +6,10 @@ from typing import Any, cast
 
 import pytest
 
-from dynafast import messages
 from dynafast.core.background.agenda import Agenda
 from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Sleep
 from dynafast.errors import BadRequestError, DynafastError, NotReachedError
+from dynafast.protocol import messages
 
 
 class World:

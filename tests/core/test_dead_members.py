@@ -4,13 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from dynafast import messages
 from dynafast.core.health.hint_reports import NEVER_NS, HintReports
 from dynafast.core.membership.gossip import Gossip
 from dynafast.core.requests.home_handover import Tenure
 from dynafast.core.transfer.receiver import TransferReceiver
-from dynafast.protocol import Status
-from dynafast.wording import streaming_text
+from dynafast.protocol import Status, messages
+from dynafast.text.wording import streaming_text
 from tests.core.harness import MS, Cluster
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from dynafast.core.gc import by_key
 from dynafast.errors import StoreError
-from dynafast.limits import TTL_MAX_MS
 from dynafast.protocol import Op
+from dynafast.protocol.limits import TTL_MAX_MS
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe
 from tests.core.requests import CODE, CONTEXT, LIVE, PUT_CONTEXT, VERSIONS, W1, W2, outsiders, pipe, stored, values

@@ -16,8 +16,8 @@ from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.cluster import ScenarioCluster
 from dynafast.storage.memory import MemoryStore
+from dynafast.text.wording import garbage_text
 from dynafast.web.metrics import GAUGES
-from dynafast.wording import garbage_text
 from tests.core.harness import Cluster
 from tests.core.requests import CODE, W1, W2
 from tests.core.tombstones import KEY, pipe_of_peer

@@ -12,8 +12,8 @@ from dynafast.core.cluster.identity import load_entries
 from dynafast.core.membership import incarnations
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.errors import PeerProtocolError
-from dynafast.messages import EARLIER_MAX
 from dynafast.protocol import Op, Status
+from dynafast.protocol.messages import EARLIER_MAX
 from tests.core.harness import MS, Cluster, Member, Pipe
 
 FIRST = Entry(

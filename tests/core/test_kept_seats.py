@@ -9,8 +9,8 @@ from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.placement import Member
 from dynafast.core.cluster.regions import group_seats
 from dynafast.core.cluster.tolerance import Tolerance, tolerance_of
-from dynafast.hosts import may_lose_host
 from dynafast.sim.checks.tolerance import survived
+from dynafast.text.hosts import may_lose_host
 
 NAMES = ("eu", "us", "asia")
 

@@ -5,9 +5,8 @@ import sys
 
 import pytest
 
-from dynafast import messages
 from dynafast.errors import PeerProtocolError
-from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.protocol import ATOMIC_PREFIX, Op, messages
 from tests.core.harness import Cluster, Pipe
 from tests.core.wire_examples import as_peer, examples, spoiled
 

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 import pytest
 
-from dynafast import messages
+from dynafast.protocol import messages
 from dynafast.shell.tick_schedule import TICK_NS
 from tests.core.harness import MS, STEP_NS, Cluster
 from tests.core.stories import Answers, alike, held, hints, keys_at_home, okey, put, record, run_ms

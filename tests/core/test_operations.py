@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from dynafast._ext.codec import dumps
-from dynafast.access import Level
 from dynafast.core.components import COMPONENTS
 from dynafast.protocol import ATOMIC_PREFIX, Op, Role, Scope
+from dynafast.protocol.access import Level
 from tests.core.access import Caller, connect
 from tests.core.harness import Cluster, Pipe
 

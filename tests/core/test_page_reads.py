@@ -5,14 +5,13 @@ from unittest.mock import patch
 
 import pytest
 
-from dynafast import messages
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
 from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.feed import reads
 from dynafast.core.feed.reads import FeedReads
-from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts
+from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts, messages
 from tests.core.listing import filled, pages_of, rows_of
 
 

@@ -10,9 +10,9 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.keys import item_key, position_of
-from dynafast.access import Level
-from dynafast.limits import ITEM_KEY_MAX, RANGE_MAX
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op, is_uint
+from dynafast.protocol.access import Level
+from dynafast.protocol.limits import ITEM_KEY_MAX, RANGE_MAX
 from dynafast.storage.interface import Family, object_key
 from tests.core.access import Issued, code, encrypted, made
 from tests.core.harness import Cluster, Pipe, framed

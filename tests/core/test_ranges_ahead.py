@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from dynafast._ext.keys import item_key
-from dynafast.access import Level
-from dynafast.limits import AHEAD_MAX_COUNT, ITEM_KEY_MAX
 from dynafast.protocol import Op
+from dynafast.protocol.access import Level
+from dynafast.protocol.limits import AHEAD_MAX_COUNT, ITEM_KEY_MAX
 from tests.core.access import Issued, code, encrypted, made
 from tests.core.harness import Cluster, Pipe
 from tests.core.items import write

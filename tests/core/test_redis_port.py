@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, database_prefix
+from dynafast.protocol.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from tests.core.harness import Cluster, Pipe
 from tests.core.redis import RedisPipe, ask
 from tests.core.stories import okey, run_ms

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynafast.access import Level
 from dynafast.core.redis import channels, script_cache, shutdown, subscribers, surveys
 from dynafast.protocol import Op
+from dynafast.protocol.access import Level
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe, ask
 from tests.core.stories import run_ms

@@ -10,9 +10,9 @@ from hashlib import sha1
 
 import pytest
 
-from dynafast.access import NOBODY, Level
 from dynafast.core.redis.table import NO_AUTH, WRITE, Command, rows
 from dynafast.protocol import ATOMIC_PREFIX, database_prefix
+from dynafast.protocol.access import NOBODY, Level
 from tests.core.access import Issued, made
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe

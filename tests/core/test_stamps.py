@@ -5,8 +5,8 @@ import pytest
 from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import frame
 from dynafast._ext.data.record import Record, name_of
-from dynafast.limits import STAMP_AGE_MAX_MS
 from dynafast.protocol import Op
+from dynafast.protocol.limits import STAMP_AGE_MAX_MS
 from dynafast.sim.machines.disk import stored_as
 from tests.core.harness import Cluster
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynafast.access import Level
-from dynafast.limits import APPLY_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, Role
-from dynafast.standby import ClusterRole, Phase
+from dynafast.protocol.access import Level
+from dynafast.protocol.limits import APPLY_MAX_COUNT
+from dynafast.protocol.standby import ClusterRole, Phase
 from tests.core.access import Caller, connect
 from tests.core.harness import Cluster
 

@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from dynafast import messages
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.conversation import Rest, Sleep
@@ -16,9 +15,9 @@ from dynafast.core.transfer.progress import TransferProgress
 from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.core.transfer.stream import stream
 from dynafast.errors import PeerProtocolError, RefusedError
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
 from dynafast.storage.interface import object_key
-from dynafast.wording import streaming_text
+from dynafast.text.wording import streaming_text
 from tests.core.harness import Cluster
 from tests.core.load import Load, at_rest, check_nothing_lost
 from tests.core.stories import count_calls, record

@@ -6,7 +6,6 @@ from collections.abc import Callable
 import pytest
 from xxhash import xxh3_64_intdigest
 
-from dynafast import messages
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE
@@ -17,7 +16,7 @@ from dynafast.core.gc.epochs import view_hash
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.errors import StoreError
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Batch
 from dynafast.storage.memory import MemoryStore

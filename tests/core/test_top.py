@@ -4,10 +4,10 @@ import pytest
 
 from dynafast._ext.keys import item_key
 from dynafast._ext.request.activity import SLOW_LOG_SIZE
-from dynafast.access import NOBODY, Level
 from dynafast.client.top import merge
 from dynafast.errors import StoreBusyError
 from dynafast.protocol import Op
+from dynafast.protocol.access import NOBODY, Level
 from tests.core.access import Issued, encrypted, made
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe

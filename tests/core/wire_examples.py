@@ -5,7 +5,7 @@ from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
 from dynafast.core.gc.epochs import view_hash
 from dynafast.protocol import ATOMIC_PREFIX, Op
-from dynafast.standby import ClusterRole
+from dynafast.protocol.standby import ClusterRole
 from tests.core.harness import Pipe
 from tests.core.stories import okey
 

@@ -16,7 +16,7 @@ WARNINGS = {
     "dynafast/core/health/alarms.py": {"sentences"},
     "dynafast/cli/inspect.py": {"_warnings"},
     "dynafast/web/sentences.py": {"_bad", "_waiting", "_work"},
-    "dynafast/hosts.py": {"shared_address_warnings"},
+    "dynafast/text/hosts.py": {"shared_address_warnings"},
 }
 
 

@@ -7,10 +7,9 @@ import cbor2
 import pytest
 from xxhash import xxh3_64_digest
 
-from dynafast import limits
 from dynafast._ext.codec import FrameReader, frame, loads
 from dynafast._ext.data.record import Record, open_context, seal_context
-from dynafast.protocol import ERRORS, Op, Role, Scope
+from dynafast.protocol import ERRORS, Op, Role, Scope, limits
 from tests.core.harness import Cluster, Pipe
 from tests.docs import document
 

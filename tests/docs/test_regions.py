@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 
 from dynafast import Client
-from dynafast.access import Level
+from dynafast.protocol.access import Level
 from dynafast.security.authority import Authority
 from dynafast.testing import Cluster
 from tests.cluster.command import run, said

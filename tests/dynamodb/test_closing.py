@@ -13,9 +13,9 @@ import pytest
 import uvloop
 
 from dynafast._ext.dynamodb import connections
-from dynafast.address import Address
 from dynafast.dynamodb.serving.gateway import wait_until_empty
 from dynafast.http.listener import Listener
+from dynafast.protocol.address import Address
 from dynafast.security.authority import AUTHORITY, NODE_CERTIFICATE, NODE_DAYS, NODE_KEY, Authority
 from tests.dynamodb.gateway import echo, post
 

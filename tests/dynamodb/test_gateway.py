@@ -21,11 +21,11 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from bench.machine import children
 from dynafast._ext.dynamodb.connections import HEADERS_MAX
-from dynafast.access import Level
-from dynafast.address import parse_address
 from dynafast.cli.main import main
 from dynafast.dynamodb.serving.bodies import BODY_MAX
 from dynafast.http.clients import CLIENTS_MAX
+from dynafast.protocol.access import Level
+from dynafast.protocol.address import parse_address
 from dynafast.testing import Cluster, Gateway, dynafast_dynamodb  # noqa: F401 - the fixture
 from tests.cluster.load import eventually
 from tests.dynamodb.gateway import KEY, STREAM, check_scans_of_a_small_table, create, error_of, headers, refused

@@ -13,8 +13,8 @@ import pytest
 from botocore.config import Config
 
 from dynafast._ext.dynamodb.connections import HEADERS_MAX
-from dynafast.address import parse_address
 from dynafast.dynamodb.serving.bodies import BODY_MAX
+from dynafast.protocol.address import parse_address
 from dynafast.testing import Cluster, Gateway
 from tests.cluster.load import eventually
 from tests.dynamodb.gateway import KEY, create, error_of, headers

@@ -7,10 +7,10 @@ import boto3
 import pytest
 
 from dynafast import UnavailableError
-from dynafast.access import Level
 from dynafast.cli.main import main
 from dynafast.client.calls import Call
 from dynafast.copies import exporting, sources
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster
 from tests.cluster.command import run, said
 from tests.dynamodb.service import TABLE, item

@@ -21,7 +21,7 @@ from dynafast.dynamodb.operations import perform
 from dynafast.dynamodb.steps import Write
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Table
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.testing import Cluster
 from tests.dynamodb.bank import (
     ADA,

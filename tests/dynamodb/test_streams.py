@@ -18,7 +18,7 @@ from dynafast.dynamodb.streams.publisher import BURST_COUNT, GATHER_S, QUIET_S, 
 from dynafast.dynamodb.streams.redaction import without_records
 from dynafast.dynamodb.streams.requests import ITERATOR_S
 from dynafast.dynamodb.tables import catalog, integrity
-from dynafast.limits import VALUE_MAX
+from dynafast.protocol.limits import VALUE_MAX
 from tests.dynamodb.service import TABLE, item, placeholders
 from tests.dynamodb.streams import BOTH, OFF, A, Streamed, on
 

@@ -7,11 +7,11 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from dynafast.access import Level
 from dynafast.cli.main import main
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.backups.directory import Directory
 from dynafast.copies.backups.series import Backups
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
 from tests.dynamodb.gateway import KEY, STREAM, create, refused

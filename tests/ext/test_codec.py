@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from dynafast._ext.codec import FrameReader, dumps, frame, loads
 from dynafast.errors import PeerProtocolError
-from dynafast.limits import FRAME_MAX, PART_SIZE
+from dynafast.protocol.limits import FRAME_MAX, PART_SIZE
 from tests.ext.leaks import assert_no_leak
 from tests.oracle import codec as oracle
 

@@ -14,7 +14,7 @@ from dynafast._ext.codec import loads
 from dynafast._ext.data import encoded
 from dynafast._ext.data.values import Value, run_one
 from dynafast.core.redis.value import HASH, LIST, SET, ZSET
-from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
+from dynafast.protocol.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from tests.ext.leaks import assert_no_leak
 
 # b"\x18" * 25 equals the end of the encoding of b"\x18" * 24, whose head ends with that byte.

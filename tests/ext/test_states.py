@@ -9,8 +9,8 @@ from dynafast._ext.codec import dumps, loads
 from dynafast._ext.keys import item_key, position_of
 from dynafast._ext.states import StatePage, merge_runs
 from dynafast.client.calls.apply import State, states_in
-from dynafast.limits import KEY_MAX, VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 
 LOCK = ATOMIC_PREFIX + b"lock"
 ROWS = [

@@ -4,7 +4,7 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 
-from dynafast.address import parse_address
+from dynafast.protocol.address import parse_address
 
 PATIENCE_S = 0.05  # a mutation may leave the server waiting for more bytes
 

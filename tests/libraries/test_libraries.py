@@ -33,7 +33,7 @@ from redis.asyncio.sentinel import Sentinel as AsyncSentinel
 from redis.asyncio.sentinel import SentinelConnectionPool as AsyncSentinelConnectionPool
 from redis.sentinel import Sentinel
 
-from dynafast.access import Level
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually

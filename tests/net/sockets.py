@@ -13,12 +13,12 @@ import trio
 
 from dynafast._ext.storage.readers import ReaderPool
 from dynafast.errors import StoreError
-from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import Kind, make_sockets
 from dynafast.net.sockets import Sockets
 from dynafast.protocol import Op
 from dynafast.storage.syncer import ThreadSyncer
 from dynafast.storage.throttle import Throttle
+from dynafast.system.monotonic import monotonic_ns
 from tests.core.harness import Cluster, Member, framed
 
 PATIENCE_S = 20.0

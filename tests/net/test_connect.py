@@ -7,10 +7,10 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from dynafast.address import Address
 from dynafast.net import names
 from dynafast.net.connect import connect
 from dynafast.net.names import Names
+from dynafast.protocol.address import Address
 
 
 class NameServer:

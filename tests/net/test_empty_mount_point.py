@@ -6,13 +6,13 @@ from functools import partial
 import pytest
 import trio
 
-from dynafast import mounts
-from dynafast.address import Address
 from dynafast.config import load
 from dynafast.core.cluster import identity
 from dynafast.errors import ConfigError
 from dynafast.net.start import begin, create_cluster
+from dynafast.protocol.address import Address
 from dynafast.storage.memory import MemoryStore
+from dynafast.system import mounts
 from tests.volumes import list_in, mount_point
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from dynafast.address import Address, parse_address
 from dynafast.config import load
 from dynafast.net.health import CONNECTIONS_MAX, REQUEST_MAX
+from dynafast.protocol.address import Address, parse_address
 from tests.cluster.load import eventually, free_address
 from tests.packaging.deployed import DEADLINE_S, running
 

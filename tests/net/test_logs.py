@@ -14,16 +14,17 @@ from pathlib import Path
 
 import pytest
 
-from dynafast import Client, log_queue
-from dynafast.address import parse_address
-from dynafast.children import python_command
-from dynafast.log_queue import LogQueue
+from dynafast import Client
+from dynafast.protocol.address import parse_address
+from dynafast.system import log_queue
+from dynafast.system.children import python_command
+from dynafast.system.log_queue import LogQueue
 from tests.cluster.load import eventually
 
 PATIENCE_S = 60.0
 PREAMBLE = """
 import os, sys, structlog
-from dynafast import log_queue
+from dynafast.system import log_queue
 from dynafast.net.logs import configure_logging
 configure_logging()
 log = structlog.get_logger()

@@ -7,12 +7,12 @@ import pytest
 import trio
 
 from dynafast._ext.keys import item_key
-from dynafast.address import Address
 from dynafast.config import load
 from dynafast.errors import ConfigError, StoreFormatError
 from dynafast.net.migration import ENABLED_KEY, migrate
 from dynafast.net.start import begin, create_cluster
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op
+from dynafast.protocol.address import Address
 from dynafast.storage.interface import FORMAT_KEY, Batch, Family
 from dynafast.storage.memory import MemoryStore
 from tests.core.harness import Cluster

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from dynafast.core.node import Node
-from dynafast.monotonic import monotonic_ns
 from dynafast.protocol import Op
+from dynafast.system.monotonic import monotonic_ns
 from tests.core.harness import framed
 from tests.net.sockets import MIB, PATIENCE_S, put, serving
 

@@ -13,14 +13,13 @@ import pytest
 import trio
 import trio.testing
 
-from dynafast import messages
 from dynafast._ext.storage import readers
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.membership.join import hello
 from dynafast.errors import StoreError
 from dynafast.net.choice import Kind
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
 from dynafast.storage import throttle
 from tests.core.harness import Cluster, framed
 from tests.core.stories import okey

@@ -7,13 +7,13 @@ import pytest
 import trio
 
 from dynafast._ext.codec import FrameReader, frame
-from dynafast.address import Address
 from dynafast.config import load
 from dynafast.core.cluster.compatibility import own_release
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import ConfigError, NotReachedError, RefusedError
 from dynafast.net.start import Start, begin
 from dynafast.protocol import Op
+from dynafast.protocol.address import Address
 from dynafast.storage.memory import MemoryStore
 
 FACTS = ClusterFacts(cluster=b"c" * 16, partitions=8, replicas=3, read_quorum=2, write_quorum=2)

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 import trio
 
-from dynafast.address import Address
 from dynafast.config import Settings, load
 from dynafast.errors import ConfigError, RefusedError, StoreFormatError, WorkerFailedError
 from dynafast.net.creation import initialise
 from dynafast.net.roster import FILE, Member, Roster, refuse_workers_folder
 from dynafast.net.workers import NodeSupervisor, RestartPolicy, count_workers, open_roster, supervise
+from dynafast.protocol.address import Address
 
 DEADLINE_S = 20.0
 POLICY = RestartPolicy(pause_min=0.01, pause_max=0.02, tries=3, stop=DEADLINE_S)

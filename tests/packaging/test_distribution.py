@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from dynafast.access import Level
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster
 
 ROOT = Path(__file__).resolve().parents[2]

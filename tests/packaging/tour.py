@@ -22,8 +22,8 @@ import trio
 import uvloop
 
 from dynafast import AsyncClient, tracing
-from dynafast.access import Level
 from dynafast.cli.main import Exit, cli, main
+from dynafast.protocol.access import Level
 from dynafast.testing import Cluster, Node
 
 

@@ -16,8 +16,8 @@ from dynafast import WriteUncertainError
 from dynafast.cli.main import main
 from dynafast.client.calls import Call
 from dynafast.copies.redis import source, values
-from dynafast.limits import VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
+from dynafast.protocol.limits import VALUE_MAX
 from dynafast.testing import Cluster
 from tests.cluster.load import free_address
 from tests.redis.sources import connect, fill, free_port, replace_reply, server, serving

@@ -11,11 +11,11 @@ from hiredis import ReplyError
 from redis.crc import key_slot
 
 from dynafast import DynafastError, NotReachedError
-from dynafast.backoff import Backoff
 from dynafast.copies.redis import source, values
 from dynafast.copies.redis.server import Server
 from dynafast.copies.redis.source import RedisSource
 from dynafast.copies.redis.values import RedisEntry
+from dynafast.protocol.backoff import Backoff
 from tests.cluster.load import eventually
 from tests.redis.sources import connect, fill, free_port, replace_reply, server
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynafast.access import NOBODY
 from dynafast.core.connections.closures import Closures, Limit
+from dynafast.protocol.access import NOBODY
 from dynafast.shell import handshakes
 from dynafast.shell.handshakes import BEGUN_NS, BURST_NS, PAUSE_NS, SHARE, Handshakes
 from tests.core.harness import Cluster

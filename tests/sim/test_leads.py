@@ -3,7 +3,7 @@
 import pytest
 
 from dynafast._ext.clock import from_ms
-from dynafast.limits import STAMP_LEAD_MAX_MS
+from dynafast.protocol.limits import STAMP_LEAD_MAX_MS
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.machines.world import EPOCH_MS, MS
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster

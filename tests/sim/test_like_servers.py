@@ -4,7 +4,7 @@ import pytest
 
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.trees import Scrub
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.shell.tick_schedule import TICK_NS
 from dynafast.sim.bugs.patches import applied, around, nothing
 from dynafast.sim.checks.history import ViolationError

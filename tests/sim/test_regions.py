@@ -10,8 +10,8 @@ import pytest
 from dynafast.dynamodb import operations
 from dynafast.dynamodb.steps import Address, Operation, Read, perform
 from dynafast.dynamodb.tables import catalog, renewals
-from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import Op
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.sim.draw import draw
 from dynafast.sim.dynamodb.gateways import Gateway
 from dynafast.sim.faults.operators import OperatorRequest

@@ -7,7 +7,7 @@ import pytest
 
 from dynafast.client.calls import Call
 from dynafast.client.results import PutResult
-from dynafast.limits import REPLICAS_MAX_COUNT
+from dynafast.protocol.limits import REPLICAS_MAX_COUNT
 from dynafast.sim.draw import WORKLOADS, draw, draw_quorums, draw_workloads
 from dynafast.sim.machines.world import World
 from dynafast.sim.run import simulate

@@ -7,7 +7,7 @@ import pytest
 
 from dynafast._ext.checksum import seal
 from dynafast.errors import InvariantViolation, StoreError
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 from dynafast.storage.interface import READ_MAX, SCAN_SIZE, Batch, Family, Store, entries, object_key, walk
 from tests.storage.rigs import Rig
 

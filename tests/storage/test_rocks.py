@@ -18,7 +18,7 @@ from rocksdict import Options, Rdict
 
 from dynafast._ext.checksum import seal
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError, StoreFormatError
-from dynafast.limits import NEWEST_FORMAT
+from dynafast.protocol.limits import NEWEST_FORMAT
 from dynafast.storage import database
 from dynafast.storage.interface import READ_MAX, Batch, Family, entries
 from dynafast.storage.opening import FORMAT_KEY

@@ -3,7 +3,7 @@
 from contextlib import ExitStack
 
 from dynafast import Client
-from dynafast.access import Level
+from dynafast.protocol.access import Level
 from dynafast.security.authority import Authority
 from tests.cluster.load import eventually
 from tests.cluster.workers import Crew

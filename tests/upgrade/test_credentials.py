@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from dynafast import AccessDeniedError, Client
-from dynafast.access import Level
+from dynafast.protocol.access import Level
 from dynafast.security.authority import Authority
 from dynafast.testing import Cluster
 

@@ -3,8 +3,8 @@
 import httpx
 import pytest
 
-from dynafast.access import Level
 from dynafast.cli.main import main
+from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually

@@ -22,9 +22,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from starlette.datastructures import Headers
 
-from dynafast.access import Level
 from dynafast.http.origins import is_foreign
-from dynafast.limits import VALUE_MAX
+from dynafast.protocol.access import Level
+from dynafast.protocol.limits import VALUE_MAX
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
 from dynafast.web.responses import streamed

@@ -8,8 +8,8 @@ import pytest
 import redis
 from playwright.sync_api import expect
 
-from dynafast.access import Level
-from dynafast.address import parse_address
+from dynafast.protocol.access import Level
+from dynafast.protocol.address import parse_address
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
 from tests.web.conftest import web_of, web_process

@@ -15,8 +15,8 @@ import httpx
 import pytest
 import uvicorn
 
-from dynafast.address import parse_address
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.protocol.address import parse_address
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 from dynafast.web import connections, guard
 from dynafast.web.connections import CONNECTIONS_MAX, HEAD_MAX, REQUEST_MAX, BoundedProtocol
 from tests.cluster.load import eventually

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from dynafast.core.health.refusals import TOO_MUCH_WORK
+from dynafast.text.wording import CERTIFICATE_WARNING
 from dynafast.web.metrics import histogram, render
 from dynafast.web.sentences import sentences
 from dynafast.web.view import Ring, State
-from dynafast.wording import CERTIFICATE_WARNING
 
 CLUSTER = {"r": 2, "w": 2, "quorum_hosts": 3, "warnings": ["there are fewer zones than replicas"]}
 NAMES = ["n1", "n2", "n3"]

@@ -25,7 +25,7 @@ from dynafast.copies.backups.series import Backups, SeriesEntry
 from dynafast.copies.driver import run
 from dynafast.copies.pipeline import Meter
 from dynafast.errors import ConfigError, IncompleteError
-from dynafast.wording import size_text
+from dynafast.text.wording import size_text
 
 
 def _seconds(_ctx: click.Context, _param: click.Parameter, value: str | None) -> int | None:

@@ -9,11 +9,11 @@ from dynafast._ext.client.caller import Caller
 from dynafast._ext.client.exchange import Exchange, Steps, Wait
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.clock import to_seconds
-from dynafast.address import parse_address
 from dynafast.client.results import AtomicValue, GetResult
 from dynafast.client.secure import SCHEME
 from dynafast.errors import AccessDeniedError, DynafastError, PeerProtocolError
-from dynafast.tokens import check_may_write
+from dynafast.protocol.address import parse_address
+from dynafast.security.tokens import check_may_write
 
 BATCH_COUNT = 128  # keys of one bulk call that reads values, whose sizes it cannot know
 WRITES_COUNT = 512  # keys of one bulk call that writes: as many as a connection carries at a time

@@ -8,7 +8,6 @@ from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.keys import item_key
-from dynafast.advice import without_degrade
 from dynafast.client.calls.atomic import atomic_value, fence_option
 from dynafast.client.calls.base import WRITES_COUNT, Step
 from dynafast.client.calls.bulk import WRITE_SIZE, BulkCalls, key_batches, note_failures
@@ -17,9 +16,10 @@ from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError, UnavailableError
-from dynafast.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
-from dynafast.wording import JANITOR_KEY
+from dynafast.protocol.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
+from dynafast.text.advice import without_degrade
+from dynafast.text.wording import JANITOR_KEY
 
 # The stored keys of the DynamoDB gateway's janitor begin with this. They change all the time, and are nobody's data.
 JANITOR_ITEMS = ATOMIC_PREFIX + item_key(JANITOR_KEY, b"")

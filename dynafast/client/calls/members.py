@@ -13,8 +13,8 @@ from dynafast._ext.client.messages import Request
 from dynafast.client.calls.base import Step
 from dynafast.client.calls.scan import ScanCalls
 from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
-from dynafast.hosts import Member, by_host, may_lose_host
 from dynafast.protocol import Op, Status
+from dynafast.text.hosts import Member, by_host, may_lose_host
 
 _Change = Generator[Step, Any, dict[str, Any]]
 _REMOVALS = (Op.REMOVE, Op.FAILOVER)

@@ -21,8 +21,8 @@ from dynafast.errors import (
     RefusedError,
     UnavailableError,
 )
-from dynafast.limits import TTL_MAX_MS
 from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, RESERVED_PREFIX, Op
+from dynafast.protocol.limits import TTL_MAX_MS
 
 _ATOMIC_RESERVED = ATOMIC_PREFIX + RESERVED_PREFIX
 

@@ -12,8 +12,8 @@ from dynafast._ext.clock import MAX_OFFSET_MS
 from dynafast._ext.keys import item_start, split_item
 from dynafast.client.calls.items import Items
 from dynafast.errors import RefusedError
-from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import ITEM_PREFIX
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 
 MARK = b"#counter/"  # sorts before letters and digits, so the last item of a key tells whether it has others
 BASE, ZERO = b"base", b"zero"  # these sort after the lanes, whose names begin with a digit

@@ -8,7 +8,7 @@ from dynafast._ext.states import StatePage
 from dynafast.client.results import Version, short_values
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX
-from dynafast.wording import count_text
+from dynafast.text.wording import count_text
 
 
 class Change(NamedTuple):

@@ -17,8 +17,8 @@ from typing import Any, cast
 import anyio
 
 from dynafast._ext.client.process import current_process
-from dynafast.address import parse_address
 from dynafast.client.loops import BROKEN, CLOSED_BY_NODE, RECEIVE_SIZE, Connection, Future
+from dynafast.protocol.address import parse_address
 
 NEXT_ADDRESS_S = 0.25  # after which the next address of a host is tried as well (RFC 8305)
 

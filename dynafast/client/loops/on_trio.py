@@ -13,8 +13,8 @@ import trio
 from trio.lowlevel import Abort, Task, current_task, current_trio_token, reschedule, wait_task_rescheduled
 
 from dynafast._ext.client.process import current_process
-from dynafast.address import parse_address
 from dynafast.client.loops import BROKEN, CLOSED_BY_NODE, RECEIVE_SIZE, Connection
+from dynafast.protocol.address import parse_address
 
 
 class TrioLoop:

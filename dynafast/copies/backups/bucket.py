@@ -17,10 +17,10 @@ from typing import Any, BinaryIO, cast
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError
 
-from dynafast.backoff import Backoff
 from dynafast.copies.backups.files import INDEX
 from dynafast.copies.backups.repository import BackupError
 from dynafast.copies.backups.s3_client import ChangedError, ConcurrentWriteError, S3Client
+from dynafast.protocol.backoff import Backoff
 
 PART_SIZE, PART_SIZE_MAX = 16 * 1024 * 1024, 4 * 1024**3  # of an upload, at least and at most
 PLANNED_PARTS, EQUAL_PARTS = 3_000, 9_000  # of the 10,000 that S3 takes; see `part_size`

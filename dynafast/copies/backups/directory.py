@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO
 
 from dynafast.copies.backups.files import FAMILY, INDEX, number_of
-from dynafast.files import private
-from dynafast.mounts import check_mounted, remember_mounts
+from dynafast.system.files import private
+from dynafast.system.mounts import check_mounted, remember_mounts
 
 LOCK, PARTIAL = "lock", ".partial"
 _UNFINISHED = re.compile(rf"({INDEX}|[0-9]{{8}}\.backup)\{PARTIAL}")

@@ -14,9 +14,9 @@ from dynafast.client.results import Version
 from dynafast.copies.backups.repository import UnusableError, WrongDirectoryError
 from dynafast.copies.blocks import read_block, write_block
 from dynafast.copies.states import State
-from dynafast.limits import KEY_MAX
 from dynafast.protocol import is_label
-from dynafast.standby import CURSOR_MAX
+from dynafast.protocol.limits import KEY_MAX
+from dynafast.protocol.standby import CURSOR_MAX
 
 FAMILY = b"dynafast backup "
 FORMAT = 2

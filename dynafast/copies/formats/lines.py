@@ -33,9 +33,9 @@ from dynafast.copies.formats.rows import TextRow, excerpt, find_name, name_list,
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.values import named, value_fields
 from dynafast.errors import BadRequestError, TooLargeError
-from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VERSIONS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, is_uint
-from dynafast.wording import count_text
+from dynafast.protocol.limits import RECORD_MAX, TTL_MAX_MS, VERSIONS_MAX_COUNT
+from dynafast.text.wording import count_text
 
 # A control character takes six characters in JSON. A line has a few hundred elements at most, so they may cost much.
 EXPORT_LINE_LIMIT = Limit(7 * RECORD_MAX, 4096)

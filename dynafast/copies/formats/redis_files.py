@@ -6,7 +6,7 @@ import zlib
 from contextlib import suppress
 from pathlib import Path
 
-from dynafast.advice import command_line
+from dynafast.text.advice import command_line
 
 PORT = 6390  # in the advice; not Redis's default, which a real server may have
 

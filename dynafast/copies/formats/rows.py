@@ -12,7 +12,7 @@ from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.states import State, exported_state
 from dynafast.errors import BadRequestError, DynafastError
-from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 
 EXCERPT_MAX = 60  # characters of the user's text in a message
 NAMES_MAX = 20  # columns or fields in a message

@@ -27,7 +27,7 @@ from dynafast.copies.formats.rows import excerpt, name_list
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Layout
 from dynafast.errors import BadRequestError
-from dynafast.files import private
+from dynafast.system.files import private
 
 SUMMARY, FILES, STARTED = "manifest-summary.json", "manifest-files.json", "_started"
 DESCRIPTION = "table-description.json"

@@ -16,10 +16,10 @@ from hiredis import ReplyError
 from redis import SSLConnection
 from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
 
-from dynafast.backoff import Backoff
 from dynafast.copies.redis.server import Server, connection_options
 from dynafast.copies.redis.values import MOVED, RedisEntry, Skipped, ValueReader
 from dynafast.errors import DynafastError, NotReachedError
+from dynafast.protocol.backoff import Backoff
 
 SCAN_COUNT = 1000
 KVROCKS_SCAN_COUNT = 100  # it remembers 16,384 cursors, and measuring one collection can take 65

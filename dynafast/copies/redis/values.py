@@ -16,8 +16,8 @@ from hiredis import ReplyError
 from dynafast._ext.data.values import UnsupportedError, Value
 from dynafast.copies.redis.server import Command, DroppedError, Server
 from dynafast.core.redis.value import HASH, LIST, SET, ZSET, Type
-from dynafast.limits import COLLECTION_MAX, KEY_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix
+from dynafast.protocol.limits import COLLECTION_MAX, KEY_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
 
 FETCH_SIZE = 4 * 1024 * 1024  # bytes of values that one round trip asks for, about
 REPLIES_MAX = 2 * VALUE_MAX  # bytes of one round trip at which the connection is dropped

@@ -12,13 +12,13 @@ that its CHECK has reported as finished.
 from collections.abc import Callable
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import OverloadedError
-from dynafast.messages import ROOTS_MAX, Root
+from dynafast.protocol import messages
+from dynafast.protocol.messages import ROOTS_MAX, Root
 
 TIME_NS = 8_000_000_000  # how long a check may take, of the 10 s that its response may take
 ABSENT_NS = 2_000_000_000  # how long a check waits for nodes that do not respond, when everything else is clean

@@ -14,7 +14,6 @@ from functools import partial
 from itertools import chain
 from typing import NamedTuple
 
-from dynafast import messages
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.identity import ClusterFacts
@@ -23,9 +22,9 @@ from dynafast.core.cluster.regions import place_regions, seated_members, voting_
 from dynafast.core.cluster.tolerance import Tolerance, tolerance_of
 from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import BadRequestError, RefusedError
-from dynafast.protocol import Status
+from dynafast.protocol import Status, messages
 from dynafast.storage.interface import Space
-from dynafast.wording import count_text, size_text
+from dynafast.text.wording import count_text, size_text
 
 SAFE_SHARE = 0.8  # of a disk's spare space: sizes are estimates, and compaction needs more space as the data grows
 

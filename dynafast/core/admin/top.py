@@ -3,12 +3,12 @@
 from collections import defaultdict
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.clock import to_ms
 from dynafast._ext.request.activity import SlowRequest
 from dynafast._ext.wire.connection import Connection, Origin
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.requests.rights import visible_prefix
+from dynafast.protocol import messages
 
 ROWS_MAX = 100  # keys, and clients
 

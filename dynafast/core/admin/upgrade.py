@@ -1,9 +1,9 @@
 """UPGRADE, which confirms that a rolling upgrade is complete. It changes nothing."""
 
-from dynafast import messages
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.errors import RefusedError
+from dynafast.protocol import messages
 
 
 class UpgradeCheck(RequestHandler):

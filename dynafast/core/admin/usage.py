@@ -6,7 +6,6 @@ This node's replica is enough for statistics, so no other node is asked. It is b
 from collections.abc import Generator
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.data.atomic import is_atomic_key, register_of
 from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.keys import item_key, item_start
@@ -17,8 +16,8 @@ from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandle
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.requests.rights import visible_prefix
 from dynafast.errors import BadRequestError, OverloadedError, UnavailableError
-from dynafast.limits import KEY_MAX
-from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.protocol import ATOMIC_PREFIX, messages
+from dynafast.protocol.limits import KEY_MAX
 
 REQUESTS_MAX = 4  # at once
 READ_COUNT = 64  # records in one slice of work

@@ -17,7 +17,7 @@ from dynafast.core.background.admission import Piece
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.errors import DynafastError, InvariantViolation, RequestError
-from dynafast.messages import Request
+from dynafast.protocol.messages import Request
 
 RESPONSE_MS = 5_000
 

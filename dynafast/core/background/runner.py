@@ -22,8 +22,8 @@ from dynafast.core.background.meter import Meter
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
-from dynafast.messages import Request, encode
 from dynafast.protocol import Op
+from dynafast.protocol.messages import Request, encode
 
 Handler = Callable[[Connection, int, object], None]  # gets the id and the unchecked fields of a request
 Ops = Mapping[Op, Handler]

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from dynafast.errors import RefusedError
-from dynafast.limits import NEWEST_FORMAT
 from dynafast.protocol import Op, is_label, is_uint
+from dynafast.protocol.limits import NEWEST_FORMAT
 
 # This rises with each release that adds to what peers may ask of each other. Release 0.5.0 states none.
 REVISION = 1

@@ -15,8 +15,8 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
 from dynafast.errors import PeerProtocolError
-from dynafast.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, EntryFields, Heir, StartFields, Term, decode
 from dynafast.protocol import GONE, Status
+from dynafast.protocol.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, EntryFields, Heir, StartFields, Term, decode
 
 INCARNATION_SIZE = 8
 

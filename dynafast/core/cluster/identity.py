@@ -16,8 +16,8 @@ from dynafast._ext.request.counting import Quorums
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.seats import repack
 from dynafast.errors import PeerProtocolError, StoreFormatError
-from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import HASH_NAME
+from dynafast.protocol.limits import SEATS_MAX_COUNT
 from dynafast.storage.interface import Batch, Family, Store, entries, walk
 
 _IDENTITY = b"identity"

@@ -28,7 +28,7 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.data.placement import Ranks, arrange, spread
 from dynafast._ext.data.ring import Ring, equal_tokens
 from dynafast.errors import ConfigError, InvariantViolation
-from dynafast.limits import REPLICAS_MAX_COUNT
+from dynafast.protocol.limits import REPLICAS_MAX_COUNT
 
 _STRETCH = Fraction(106, 100)  # how much a share may grow for the sake of distinct zones
 _CHANCE = Fraction(1, 20)  # how much of a zone's share may be left to chance, so that a join moves less data

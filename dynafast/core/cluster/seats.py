@@ -15,9 +15,9 @@ from typing import NamedTuple
 from dynafast._ext.data.seat_rows import difference, rows_of, union
 from dynafast.core.cluster.entries import Entry
 from dynafast.errors import PeerProtocolError
-from dynafast.limits import SEATS_MAX_COUNT
-from dynafast.messages import SeatRow
 from dynafast.protocol import Status
+from dynafast.protocol.limits import SEATS_MAX_COUNT
+from dynafast.protocol.messages import SeatRow
 
 _SEAT = struct.Struct(">IBI")
 _GIVEN = 0x80  # bit in the byte of the seat's number: the seat was given away, and not yet seen to be taken

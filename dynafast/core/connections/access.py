@@ -8,8 +8,8 @@ from typing import Protocol
 
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
-from dynafast.access import Level, Pass
 from dynafast.errors import AccessDeniedError
+from dynafast.protocol.access import Level, Pass
 
 CHECK_MS = 1000  # between two checks for tokens that have expired or were revoked
 

@@ -16,9 +16,9 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.values import END_MAX
 from dynafast._ext.states import StatePage
 from dynafast.errors import BadRequestError
-from dynafast.limits import APPLY_AGE_MAX_MS, APPLY_NUMBER_MAX, PAGE_MAX_COUNT
-from dynafast.messages import Row, Writer
 from dynafast.protocol import APPENDS, ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE
+from dynafast.protocol.limits import APPLY_AGE_MAX_MS, APPLY_NUMBER_MAX, PAGE_MAX_COUNT
+from dynafast.protocol.messages import Row, Writer
 
 AGE_MAX = from_ms(APPLY_AGE_MAX_MS)
 ATOMIC_EXPIRY_MAX = from_ms(END_MAX)  # Redis commands can set an expiry as late as this

@@ -12,11 +12,9 @@ A log is lost if its node or its keeper is removed, or if no member could take i
 from collections.abc import Mapping
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.advice import no_feed
 from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.entries import Entry
@@ -26,8 +24,9 @@ from dynafast.core.feed.log import FeedLog, StoredLog
 from dynafast.core.feed.sources import is_listed, is_source
 from dynafast.core.membership.leave import Leave
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError
-from dynafast.messages import Heir
-from dynafast.protocol import Status
+from dynafast.protocol import Status, messages
+from dynafast.protocol.messages import Heir
+from dynafast.text.advice import no_feed
 
 STAYING = (Status.JOINING, Status.UP)
 

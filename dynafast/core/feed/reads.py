@@ -18,7 +18,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided
 from dynafast._ext.data.feed import atomic_state, group_keys, read_records, recalls, states_of
 from dynafast._ext.data.record import Record
@@ -42,7 +41,8 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
-from dynafast.messages import Confirmations
+from dynafast.protocol import messages
+from dynafast.protocol.messages import Confirmations
 
 READS_MAX = 64  # requests at once
 SIZE_MAX = 1024 * 1024  # bytes of values in one message, after which the other keys are left out

@@ -19,9 +19,9 @@ from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.feed.log import FeedLog
 from dynafast.core.health.region_lag import RegionLag
-from dynafast.limits import TIMEOUT_DEFAULT_MS
-from dynafast.messages import Term
 from dynafast.protocol import LOG_START
+from dynafast.protocol.limits import TIMEOUT_DEFAULT_MS
+from dynafast.protocol.messages import Term
 from dynafast.storage.interface import Batch
 
 LOOK_NS = 1_000_000_000

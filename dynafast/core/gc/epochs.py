@@ -4,12 +4,12 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
 from dynafast._ext.request.view import Peer
-from dynafast.backoff import Backoff
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.cluster.versions import changes_of
 from dynafast.errors import DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import is_uint
+from dynafast.protocol.backoff import Backoff
 
 # The least pause between two epochs. It doubles with each failure in a row.
 PAUSE_NS = Backoff(200_000_000, 6_400_000_000)

@@ -18,8 +18,8 @@ from dynafast.core.background.runner import BackgroundRunner, Component, Handler
 from dynafast.core.background.sizing import PieceSizer
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
-from dynafast.messages import PageStep
 from dynafast.protocol import Op
+from dynafast.protocol.messages import PageStep
 
 TIMEOUT_MS = 3_000
 WINDOW_PAGES = 4  # pages that a leader has in flight in each phase

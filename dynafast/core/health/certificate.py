@@ -4,9 +4,9 @@ Open connections outlast the expiry. So a cluster whose certificates have expire
 reconnects. May not: read a certificate; the shell passes in its `Validity`.
 """
 
-from dynafast.access import Rejection, Validity
 from dynafast.core.background.runner import BackgroundTask
-from dynafast.wording import CERTIFICATE_WARNING
+from dynafast.protocol.access import Rejection, Validity
+from dynafast.text.wording import CERTIFICATE_WARNING
 
 DAY_MS = 86_400_000
 WARN_MS = 30 * DAY_MS

@@ -1,6 +1,6 @@
 """The field ``disk`` of heartbeats and of STATUS: how much space a node has."""
 
-from dynafast.messages import DiskReport
+from dynafast.protocol.messages import DiskReport
 from dynafast.storage.interface import Space
 
 

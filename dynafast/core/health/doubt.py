@@ -12,7 +12,7 @@ the last reason for doubt was gone. Earlier responses do not count, because hint
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.messages import Heartbeat
+from dynafast.protocol.messages import Heartbeat
 
 # Each tick renews certainty for so long. An idle node ticks more often, and peers take longer to suspect a frozen one.
 LEASE_NS = 550_000_000

@@ -24,7 +24,6 @@ A suspected peer gets no requests of clients. Suspicion moves no seats, and othe
 from collections import deque
 from typing import cast
 
-from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
@@ -38,7 +37,8 @@ from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.errors import DynafastError, NotReachedError
-from dynafast.limits import SUSPICION_MAX_MS
+from dynafast.protocol import messages
+from dynafast.protocol.limits import SUSPICION_MAX_MS
 
 PATIENCE_MIN_NS = 600_000_000
 PATIENCE_MAX_NS = SUSPICION_MAX_MS * 1_000_000

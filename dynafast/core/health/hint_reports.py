@@ -7,7 +7,7 @@ Such a hint is a write that this node has missed. While one may exist, this node
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, Component
 from dynafast.core.cluster.state import ClusterState
-from dynafast.messages import Heartbeat
+from dynafast.protocol.messages import Heartbeat
 
 NEVER_NS = -1
 

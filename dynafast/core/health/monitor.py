@@ -16,14 +16,14 @@ from enum import Enum
 
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
-from dynafast.address import Address, host_of, is_loopback
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.health.outliers import Outliers
-from dynafast.messages import HealthReport
 from dynafast.protocol import Status
+from dynafast.protocol.address import Address, host_of, is_loopback
+from dynafast.protocol.messages import HealthReport
 
 CHECK_NS = 500_000_000
 LASTING_NS = 2_000_000_000  # a node steps down once a fault has lasted this long

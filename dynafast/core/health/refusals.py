@@ -7,7 +7,7 @@ warning a minute after the last refusal.
 from collections import deque
 from typing import NamedTuple
 
-from dynafast.wording import OVERLOAD_WARNING
+from dynafast.text.wording import OVERLOAD_WARNING
 
 SAMPLE_NS = 1_000_000_000
 WINDOW_NS = 60_000_000_000

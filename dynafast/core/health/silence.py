@@ -11,13 +11,13 @@ of all writes, no fallback stands in for it, and it remains the home of its upda
 from dataclasses import dataclass
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.request.relay import leave_silent
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.failure_detector import FailureDetector
 from dynafast.errors import DynafastError
+from dynafast.protocol import messages
 
 ASK_MIN_NS = 10_000_000  # before the PING, or twice the peer's usual latency
 GRACE_MIN_NS = 50_000_000  # likewise, before the witness is asked

@@ -37,7 +37,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.cluster.witnesses import Witnesses, witnesses_of
 from dynafast.errors import StoreError
-from dynafast.messages import ClockReport, TimeReport
+from dynafast.protocol.messages import ClockReport, TimeReport
 
 MS = 1_000_000
 VOTE_NS = 250 * MS  # between two counts of the votes

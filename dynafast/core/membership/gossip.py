@@ -15,7 +15,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Responses
@@ -26,8 +25,8 @@ from dynafast.core.cluster.seats import SEAT_SIZE, SMALL_ENTRY_SEATS
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, StoreError
-from dynafast.messages import GossipMessage, GossipResponse, Map
-from dynafast.protocol import Status
+from dynafast.protocol import Status, messages
+from dynafast.protocol.messages import GossipMessage, GossipResponse, Map
 from dynafast.storage.interface import Batch
 
 PERIOD_NS = 1_000_000_000

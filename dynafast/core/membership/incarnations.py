@@ -20,14 +20,13 @@ May not: decide anything about data, or write except through `ClusterState`.
 
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import Entry, Start
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, RefusedError, StoreError
-from dynafast.protocol import Status
+from dynafast.protocol import Status, messages
 from dynafast.storage.interface import Batch
 
 TOLD_MAX = 1024  # versions of this node's entry that are remembered

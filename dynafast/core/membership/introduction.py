@@ -10,12 +10,11 @@ value along, as a sibling or by a touch.
 
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError
-from dynafast.protocol import Status
+from dynafast.protocol import Status, messages
 
 RESPONSE_MS = 3_000
 RETRY_NS = 1_000_000_000

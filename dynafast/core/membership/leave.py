@@ -11,7 +11,6 @@ weight. Seats that were given away are taken first, and then move back.
 
 from collections.abc import Callable, Sequence
 
-from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
@@ -21,8 +20,8 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError
-from dynafast.limits import TIMEOUT_DEFAULT_MS
-from dynafast.protocol import Status
+from dynafast.protocol import Status, messages
+from dynafast.protocol.limits import TIMEOUT_DEFAULT_MS
 from dynafast.storage.interface import Batch
 
 LOOK_NS = 100_000_000

@@ -15,14 +15,14 @@ an entry aborts GC.
 from collections.abc import Callable
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Respond, Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError, RefusedError
-from dynafast.messages import GossipResponse
+from dynafast.protocol import messages
+from dynafast.protocol.messages import GossipResponse
 
 PERIOD_NS = 5_000_000_000  # a milestone sends a whole entry to each peer
 RESPONSE_MS = 2_000

@@ -12,12 +12,12 @@ the rebuilt machine. Acting on the wrong one would do harm, and so would a succe
 
 from collections.abc import Sequence
 
-from dynafast.advice import command_line
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import RefusedError
-from dynafast.hosts import worker_index
 from dynafast.protocol import Status
+from dynafast.text.advice import command_line
+from dynafast.text.hosts import worker_index
 
 
 def node_named(cluster: ClusterState, name: str) -> Entry | None:

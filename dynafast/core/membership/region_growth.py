@@ -15,7 +15,6 @@ they have come.
 from collections.abc import Generator
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import AskAll, Await, Conversations, Step
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
@@ -23,9 +22,9 @@ from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.gossip import Gossip
 from dynafast.errors import BadRequestError, RefusedError, StoreError
-from dynafast.hosts import overlap_of_regions
-from dynafast.limits import REGIONS_MAX_COUNT, SEATS_MAX_COUNT
-from dynafast.protocol import Status, is_label
+from dynafast.protocol import Status, is_label, messages
+from dynafast.protocol.limits import REGIONS_MAX_COUNT, SEATS_MAX_COUNT
+from dynafast.text.hosts import overlap_of_regions
 
 RESPONSE_MS = 3_000
 

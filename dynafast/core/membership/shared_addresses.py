@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from dynafast.core.cluster.entries import Entry
 from dynafast.errors import RefusedError
-from dynafast.hosts import machine_of
-from dynafast.messages import Applicant
+from dynafast.protocol.messages import Applicant
+from dynafast.text.hosts import machine_of
 
 
 class _Occupant(NamedTuple):

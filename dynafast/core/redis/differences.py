@@ -5,7 +5,7 @@ The reference page shows this list. The differential test excuses a different re
 
 from typing import NamedTuple
 
-from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
+from dynafast.protocol.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 
 
 class Difference(NamedTuple):

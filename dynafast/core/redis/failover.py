@@ -11,11 +11,11 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from dynafast._ext.wire.resp import RespConnection
-from dynafast.address import Address, host_of
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.monitor import REDIS_SETTINGS, Fault, HealthMonitor
 from dynafast.core.redis.draining import Draining
+from dynafast.protocol.address import Address, host_of
 
 # A load balancer keeps sending clients back until its probes have failed, so connections are closed repeatedly.
 CLOSE_AGAIN_NS = 3_000_000_000

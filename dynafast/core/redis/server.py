@@ -8,7 +8,7 @@ from dynafast.core.redis.patterns import glob
 from dynafast.core.redis.replies import NULL_ARRAY, Reply, as_text, time_reply
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.table import COMMANDS, LWW, NO_AUTH, PUBSUB, READ, WRITE, Command, Kind, Words, command, find
-from dynafast.limits import WIRE_VERSION
+from dynafast.protocol.limits import WIRE_VERSION
 
 MASTERS = (b"mymaster", b"dynafast")  # what SENTINEL MASTERS calls this node: the usual name first
 FLAG_NAMES = {READ: "readonly", WRITE: "write", PUBSUB: "pubsub", NO_AUTH: "no_auth"}

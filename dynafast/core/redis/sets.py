@@ -9,7 +9,7 @@ from dynafast.core.redis.patterns import cursor_of, scan_members
 from dynafast.core.redis.replies import Reply, as_set, first_error
 from dynafast.core.redis.table import COLLECTIONS, RANDOM, READ, WRITE, Kind, Positions, Spread, Words, command
 from dynafast.core.redis.value import SET, TYPES, Type, bounded, sample, sample_size
-from dynafast.limits import MEMBERS_MAX_COUNT
+from dynafast.protocol.limits import MEMBERS_MAX_COUNT
 
 READS, WRITES = READ | COLLECTIONS, WRITE | COLLECTIONS
 COUNTED = Positions(counted=1)

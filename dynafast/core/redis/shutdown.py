@@ -11,7 +11,7 @@ from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.membership.leave import Leave
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.draining import LINGER_NS, SERVE_NS, Draining
-from dynafast.limits import TIMEOUT_DEFAULT_MS
+from dynafast.protocol.limits import TIMEOUT_DEFAULT_MS
 
 LIMIT_NS = 9_000_000_000  # in all; a worker has 20 s for its whole stop
 

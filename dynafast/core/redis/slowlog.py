@@ -5,7 +5,7 @@ from dynafast._ext.request.activity import SlowRequest
 from dynafast.core.redis.replies import Reply, wrong_arity
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.table import LWW, WRITE, Kind, Words, command
-from dynafast.wording import waits_text
+from dynafast.text.wording import waits_text
 
 DEFAULT_COUNT = 10
 _BAD_COUNT = "count should be greater than or equal to -1"

@@ -7,7 +7,7 @@ from dynafast._ext.data.values import CommandError, UnsupportedError, Value, int
 from dynafast.core.redis.numbers import float_sum, long_double
 from dynafast.core.redis.replies import Reply, first_error, wrong_arity
 from dynafast.core.redis.table import INDEPENDENT, LWW, READ, WRITE, Kind, Positions, Spread, Words, command
-from dynafast.limits import VALUE_MAX
+from dynafast.protocol.limits import VALUE_MAX
 
 EXPIRY = "(EX seconds)|(PX milliseconds)|(EXAT unix-seconds)|(PXAT unix-milliseconds)"
 PAIRS = Positions(1, -1, 2)

@@ -7,9 +7,9 @@ from itertools import chain, groupby
 from dynafast._ext.data.glob import Glob
 from dynafast._ext.data.values import UnsupportedError
 from dynafast._ext.wire.resp import RespConnection
-from dynafast.access import Pass
 from dynafast.core.redis.patterns import glob
-from dynafast.limits import KEY_MAX
+from dynafast.protocol.access import Pass
+from dynafast.protocol.limits import KEY_MAX
 
 # A subscription takes this much memory besides its name.
 SUBSCRIPTION_COST = 512

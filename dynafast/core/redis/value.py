@@ -25,7 +25,7 @@ from dynafast._ext.data.encoded import (
 )
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer
 from dynafast.core.redis.numbers import INT_MAX
-from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
+from dynafast.protocol.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
 
 
 class Type(NamedTuple):

@@ -24,7 +24,6 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.data.merkle import differing
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
@@ -40,6 +39,7 @@ from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
 from dynafast.core.repair.responses import records_of
 from dynafast.errors import CorruptRecordError, DynafastError
+from dynafast.protocol import messages
 
 LOOK_NS = 100_000_000
 PERIOD_MIN_NS = 1_000_000_000  # between two comparisons of a pair, while something differs

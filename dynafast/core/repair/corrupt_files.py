@@ -17,7 +17,6 @@ peer: they are rebuilt. Other files cannot be replaced, and the warning says so.
 from contextlib import suppress
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
@@ -28,6 +27,7 @@ from dynafast.core.health.alarms import Alarms
 from dynafast.core.repair.corrupt_records import NOBODY, CorruptionRepair
 from dynafast.core.repair.sync import push
 from dynafast.errors import CorruptRecordError, DynafastError
+from dynafast.protocol import messages
 from dynafast.storage.interface import Batch, CorruptFile, Family, partition_range, walk
 
 LOOK_NS = 200_000_000

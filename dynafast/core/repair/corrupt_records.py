@@ -20,7 +20,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
@@ -30,6 +29,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.barrier import Barriers
 from dynafast.core.repair.responses import records_of
 from dynafast.errors import CorruptRecordError, DynafastError, RefusedError
+from dynafast.protocol import messages
 from dynafast.storage.interface import Family
 
 LOOK_NS = 200_000_000

@@ -2,7 +2,7 @@
 
 from dynafast._ext.data.record import Record
 from dynafast.errors import PeerProtocolError
-from dynafast.messages import ReadResponse
+from dynafast.protocol.messages import ReadResponse
 
 ABSENT = Record()
 

@@ -12,7 +12,6 @@ Rules that this file owns:
 
 from collections.abc import Iterable
 
-from dynafast import messages
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE, MODE_PULLED, MODE_SEATED
 from dynafast._ext.wire.connection import Connection
@@ -25,6 +24,7 @@ from dynafast.core.repair.offers import Offers, Verdict
 from dynafast.core.repair.pieces import Range, pieces_response
 from dynafast.core.repair.responses import decoded
 from dynafast.errors import CorruptRecordError, HintsFullError, PeerProtocolError, RefusedError, StoreError
+from dynafast.protocol import messages
 
 RESPONSE_KEYS_MAX = 1000  # in one response to KEYS
 

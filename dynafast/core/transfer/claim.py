@@ -20,7 +20,6 @@ from collections.abc import Collection, Generator
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from dynafast import messages
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Step
@@ -34,7 +33,8 @@ from dynafast.core.membership.gossip import Gossip
 from dynafast.core.membership.reachability import may_seat
 from dynafast.core.repair.corrupt_records import NOBODY
 from dynafast.errors import DynafastError, RefusedError, StoreError
-from dynafast.limits import SEATS_MAX_COUNT
+from dynafast.protocol import messages
+from dynafast.protocol.limits import SEATS_MAX_COUNT
 from dynafast.storage.interface import Batch
 
 STALE_NS = 20_000_000_000  # a consent lapses when the claimant has not asked for it again for this long

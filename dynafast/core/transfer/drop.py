@@ -18,10 +18,8 @@ whoever owns them.
 from collections.abc import Generator
 from typing import Any
 
-from dynafast import messages
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE, MODE_PULLED
 from dynafast._ext.request.view import Peer
-from dynafast.backoff import Backoff
 from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
@@ -29,6 +27,8 @@ from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.sync import push
 from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.errors import DynafastError, StoreError
+from dynafast.protocol import messages
+from dynafast.protocol.backoff import Backoff
 from dynafast.storage.interface import Batch
 
 LOOK_NS = 100_000_000

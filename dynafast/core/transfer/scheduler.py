@@ -5,13 +5,13 @@ from collections.abc import Callable, Generator
 from enum import Enum
 from functools import partial
 
-from dynafast.backoff import Backoff
 from dynafast.core.background.conversation import Conversation, Conversations
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.sync import Passed
 from dynafast.errors import DynafastError
+from dynafast.protocol.backoff import Backoff
 
 RETRY_NS = Backoff(100_000_000, 2_000_000_000)
 BULK_MAX = 8

@@ -7,7 +7,6 @@ fetched, transfers gather before they ask for a seat, and again before they conf
 from collections.abc import Callable
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE
 from dynafast.core.background.conversation import RESPONSE_MS, Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
@@ -20,6 +19,7 @@ from dynafast.core.transfer.claim import CONSENT_NS, Asked, Claim, WaitError, as
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.scheduler import Scheduler, Step, Transfer
 from dynafast.errors import InvariantViolation, StoreError
+from dynafast.protocol import messages
 from dynafast.storage.interface import Batch
 
 GATHER_NS = 500_000_000  # between two groups

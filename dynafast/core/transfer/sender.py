@@ -19,7 +19,6 @@ Rules that this file owns (docs/internals/architecture.md, "Seats and quorums"):
 
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.data.replica import MODE_GIVEN
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.chore import Chore
@@ -33,6 +32,7 @@ from dynafast.core.membership.reachability import may_seat
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.receiver import TransferReceiver
 from dynafast.errors import PeerProtocolError, StoreError
+from dynafast.protocol import messages
 from dynafast.storage.interface import Batch
 
 LOOK_NS = 100_000_000

@@ -17,7 +17,6 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
 
-from dynafast import messages
 from dynafast._ext.data.pages import PageMerger, PageReader
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
@@ -29,6 +28,7 @@ from dynafast.core.feed.log import unlogged
 from dynafast.core.feed.sources import is_source
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError
+from dynafast.protocol import messages
 from dynafast.storage.interface import partition_range
 
 PAGE_BYTES = 256 * 1024  # a page ends with the read that reaches this size,

@@ -27,7 +27,7 @@ from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.catalog import Record
 from dynafast.dynamodb.tables.integrity import Malformed
 from dynafast.dynamodb.tables.schema import Index, Space, Table
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 
 LEASE = Address(layout.JANITOR_KEY, b"lease")
 SWEEP = Address(layout.JANITOR_KEY, b"sweep")  # a bookmark, or `SWEPT` until the next sweep is due

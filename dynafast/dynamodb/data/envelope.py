@@ -12,7 +12,7 @@ from dynafast.dynamodb.items import receipts
 from dynafast.dynamodb.steps import Address, Write
 from dynafast.dynamodb.streams import records
 from dynafast.dynamodb.tables.schema import Sized
-from dynafast.limits import TTL_MAX_MS
+from dynafast.protocol.limits import TTL_MAX_MS
 
 STATE, LOCK = b"DS1", b"DL1"  # the kind of envelope, and the version of its format
 STREAMED = b"DS2"  # a state that is pinned or has an outbox

@@ -24,7 +24,7 @@ from dynafast.dynamodb.steps import (
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Index, Sized, Table, shard_keys
 from dynafast.errors import DynafastError
-from dynafast.limits import AHEAD_MAX_COUNT
+from dynafast.protocol.limits import AHEAD_MAX_COUNT
 
 PAGE_SIZE = 1024 * 1024  # a page ends with the item that reaches this size
 ROWS_MAX_COUNT = 1000  # of one range read

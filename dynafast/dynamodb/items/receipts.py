@@ -27,7 +27,7 @@ from dynafast.dynamodb.data.keys import digest
 from dynafast.dynamodb.errors import ApiError, InternalServerError, Throttling
 from dynafast.dynamodb.items import times
 from dynafast.dynamodb.steps import Context
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 
 KEPT_MAX_COUNT = 64  # with their responses
 KEPT_S = 300

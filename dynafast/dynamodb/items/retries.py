@@ -1,8 +1,8 @@
 """Bounded waiting between the attempts of one request."""
 
-from dynafast.backoff import Backoff
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.steps import Context, Operation, Pause
+from dynafast.protocol.backoff import Backoff
 
 FIRST_PAUSE_S = 0.002
 PAUSE_MAX_S = 0.2

@@ -29,7 +29,7 @@ from dynafast.errors import (
     UnavailableError,
 )
 from dynafast.http.clients import TIMEOUT_S, Clients
-from dynafast.tokens import check_may_write
+from dynafast.security.tokens import check_may_write
 
 REQUEST_S = 30.0  # for a whole operation; boto3 waits for 60 s
 WATCH_S = 0.5  # between two looks for requests that take too long

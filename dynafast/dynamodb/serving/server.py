@@ -22,7 +22,6 @@ import uvloop
 
 from dynafast._ext.dynamodb.connections import HttpConnection, HttpRequest
 from dynafast._ext.dynamodb.sized import forget_parsed
-from dynafast.address import Address
 from dynafast.dynamodb import errors
 from dynafast.dynamodb.driver import start_task
 from dynafast.dynamodb.serving import metrics
@@ -31,6 +30,7 @@ from dynafast.dynamodb.serving.gateway import Gateway, Handling, wait_until_empt
 from dynafast.dynamodb.streams.requests import OPERATIONS as STREAM_OPERATIONS
 from dynafast.http.listener import STOP_S, Listener
 from dynafast.http.origins import is_foreign, is_local
+from dynafast.protocol.address import Address
 
 BODIES_MAX = 64 * 2**20  # of all requests in flight
 VALUES_IN_FLIGHT_MAX = VALUES_MAX

@@ -22,7 +22,7 @@ from dynafast.dynamodb.streams.batches import Batch
 from dynafast.dynamodb.streams.records import StreamRecord
 from dynafast.dynamodb.tables.integrity import MALFORMED
 from dynafast.dynamodb.tables.schema import Space, Stream
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 
 READ_MAX_COUNT = 128  # items of one round
 READ_SIZE = 4 * 1024 * 1024  # and their size when they were last seen

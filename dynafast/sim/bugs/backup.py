@@ -14,9 +14,9 @@ from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.page_reads import _Page
 from dynafast.core.membership import member_changes
 from dynafast.errors import RefusedError
+from dynafast.protocol.standby import ClusterRole
 from dynafast.sim.bugs.feed import REPORT_W, page_from
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
-from dynafast.standby import ClusterRole
 
 
 def _end_with_changes(read: Function, source: StateSource) -> Generator[Any, Any, Any]:

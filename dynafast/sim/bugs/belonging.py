@@ -8,7 +8,7 @@ from dynafast.core.cluster import state
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.introduction import Introduction
 from dynafast.core.membership.milestones import Milestones
-from dynafast.messages import TimeReport
+from dynafast.protocol.messages import TimeReport
 from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
 from dynafast.storage.interface import Batch
 

@@ -13,9 +13,9 @@ from dynafast.core.copies import apply, apply_state
 from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.responses import ABSENT
+from dynafast.protocol.standby import ClusterRole, Phase
 from dynafast.sim.bugs.feed import REPORT_W
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Function, around, during, instead, nothing, showing, skipped
-from dynafast.standby import ClusterRole, Phase
 
 Steps = Generator[Any, Any, Any]
 _UNLISTED = instead(apply_state, "is_listed", lambda *_: False)

@@ -10,8 +10,8 @@ from dynafast._ext.data.merkle import MerkleTree
 from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.data.replica import Replica
 from dynafast.errors import CorruptRecordError
-from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import partition_at
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.disk import Disk, hinted_for, issued_in, record_of
 

@@ -16,7 +16,7 @@ from functools import partial
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of, open_context
-from dynafast.limits import STAMP_LEAD_MAX_MS
+from dynafast.protocol.limits import STAMP_LEAD_MAX_MS
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.losses import Context, Losses, context_of
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen

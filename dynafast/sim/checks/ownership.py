@@ -6,8 +6,8 @@ from functools import lru_cache
 from dynafast._ext.codec import loads
 from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.seats import unpack
-from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import PARTITIONS_MAX_COUNT
+from dynafast.protocol.limits import SEATS_MAX_COUNT
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import ENTRY
 from dynafast.sim.machines.host import Host

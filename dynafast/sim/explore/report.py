@@ -3,10 +3,10 @@
 from collections.abc import Collection, Iterator
 from typing import Any
 
-from dynafast.advice import command_line
 from dynafast.sim import coverage
 from dynafast.sim.explore.oracle import EXCEPTIONS
 from dynafast.sim.explore.search import Example, Tally, shrunk
+from dynafast.text.advice import command_line
 
 OUTCOMES = ("ok", "uncertain", "refused")
 COLUMNS = {"without_faults": False, "with_faults": True}

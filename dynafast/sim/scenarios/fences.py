@@ -7,7 +7,6 @@ until the scenario calls for them.
 from collections.abc import Callable
 from unittest.mock import patch
 
-from dynafast import messages
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_GIVEN, Replica
@@ -21,8 +20,8 @@ from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.receiver import TransferReceiver
-from dynafast.limits import TIMEOUT_MAX_MS
-from dynafast.protocol import Op
+from dynafast.protocol import Op, messages
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host

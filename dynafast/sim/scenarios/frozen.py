@@ -2,8 +2,8 @@
 
 from dynafast._ext.client.messages import Request
 from dynafast.client import atomic_calls
-from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.sim.machines.world import MS
 from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster, shaped
 from dynafast.sim.workloads.pipelines import check_order

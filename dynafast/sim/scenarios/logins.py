@@ -7,8 +7,8 @@ from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call, Defaults
 from dynafast.errors import DynafastError
-from dynafast.limits import VERSIONS_MAX_COUNT
 from dynafast.protocol import Op
+from dynafast.protocol.limits import VERSIONS_MAX_COUNT
 from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session, SessionEndedError, State
 from dynafast.sim.checks.history import ViolationError

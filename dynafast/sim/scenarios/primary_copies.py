@@ -2,13 +2,13 @@
 
 from dynafast.core.copies.standby import Standby
 from dynafast.errors import IncompleteError
+from dynafast.protocol.standby import ClusterRole
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
 from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.standby import Pair
 from dynafast.sim.workloads.standby import MirrorProcess
-from dynafast.standby import ClusterRole
 
 EAST, WEST = 0, 1
 

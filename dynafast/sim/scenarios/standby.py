@@ -18,6 +18,7 @@ from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.errors import DynafastError, IncompleteError
 from dynafast.protocol import Op, cursor_parts
+from dynafast.protocol.standby import ClusterRole
 from dynafast.sim.checks import invariants
 from dynafast.sim.checks.copies import state_of
 from dynafast.sim.draw import AMPLE
@@ -29,7 +30,6 @@ from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Begin, Program
 from dynafast.sim.workloads.standby import MirrorProcess, check_equal, mirror_once, promote, second_cluster
-from dynafast.standby import ClusterRole
 
 
 class Pair(FeedCluster):

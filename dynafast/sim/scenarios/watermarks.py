@@ -9,8 +9,8 @@ from dynafast.core.cluster import identity
 from dynafast.core.gc.barrier import Barriers
 from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.hinted_handoff import HintedHandoff
-from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import Op
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.sim.faults.clock_faults import YEAR_MS, reset_clock
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import count
 
 from dynafast.errors import DynafastError
-from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host

@@ -14,8 +14,9 @@ from dynafast.copies.states import ATOMIC_ITEMS
 from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.errors import RefusedError
-from dynafast.limits import SEATS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.protocol.limits import SEATS_MAX_COUNT
+from dynafast.protocol.standby import Phase
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import Period, state_of
@@ -26,7 +27,6 @@ from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
 from dynafast.sim.workloads import outages
 from dynafast.sim.workloads.programs import Begin, JobProcess, Program
-from dynafast.standby import Phase
 
 TIMEOUT_S = 10
 # The faults of the standby: those that the seed has drawn for the source, unless they destroy data or step clocks.

@@ -8,7 +8,7 @@ get the exact bytes.
 import io
 from typing import Any, TextIO, cast
 
-from dynafast.wording import letter_text
+from dynafast.text.wording import letter_text
 
 
 class _Letters(dict[int, str]):

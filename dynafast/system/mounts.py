@@ -9,7 +9,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from dynafast.files import private
+from dynafast.system.files import private
 
 CONFIGURED = Path("/etc/fstab")
 MOUNTED = Path("/proc/self/mounts")

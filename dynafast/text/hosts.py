@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import permutations
 from typing import Any
 
-from dynafast.address import host_of, is_loopback
+from dynafast.protocol.address import host_of, is_loopback
 
 Member = Mapping[str, Any]
 

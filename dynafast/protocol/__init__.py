@@ -1,11 +1,19 @@
-"""The wire protocol (docs/reference/protocol.md): operations, statuses, error codes, and the ring of keys."""
+"""The wire protocol (docs/reference/protocol.md): operations, statuses, error codes, and the ring of keys.
+
+* `limits`: the sizes, counts and versions that nodes and clients accept from each other.
+* `messages`: the types of the requests that nodes handle in Python, by subject.
+* `address`: the addresses of nodes.
+* `access`: what a caller may do.
+* `standby`: the role of a cluster.
+* `backoff`: how long to wait before a retry.
+"""
 
 import re
 from enum import Enum, Flag, IntEnum, StrEnum, auto
 from typing import Any, NamedTuple, Self, TypeGuard
 
-from dynafast.access import Level
 from dynafast.errors import error_for as error_for
+from dynafast.protocol.access import Level
 
 HASH_NAME = "xxh3-64"
 PARTITIONS_MAX_COUNT = 65_536
@@ -86,7 +94,7 @@ class Op(IntEnum):
 
     A connection checks every request against its row before any handler sees it (``_ext/wire/connection_rights.pxi``).
     What a row leaves out is refused: by default nobody may send it, it needs an admin, and no prefix token will do.
-    `dynafast.messages` has the types of the fields and of the response.
+    `dynafast.protocol.messages` has the types of the fields and of the response.
 
     Attributes:
         fields: the names of the fields after the id, which give their number and the position of the key.

@@ -15,7 +15,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from dynafast.terminal import escaping, unescaped
+from dynafast.system.terminal import escaping, unescaped
 
 QUEUE_MAX = 1024 * 1024  # bytes. Beyond that the oldest lines are lost, since the last ones explain a crash
 WAIT_S = 0.01  # the longest that a caller waits for its line

@@ -1,0 +1,10 @@
+"""What several layers need of the operating system. The deterministic core imports none of it.
+
+* `children`: starts child processes.
+* `files`: creates the files that hold data.
+* `mounts`: tells an empty mount point from a new directory.
+* `keepalive`: notices callers whose machine has vanished.
+* `monotonic`: a clock that keeps counting while the machine is suspended.
+* `log_queue`: keeps a server running while its log cannot be written.
+* `terminal`: keeps control characters away from a terminal.
+"""
