@@ -20,11 +20,15 @@ COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
 REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
     print(*tomllib.load(open("pyproject.toml", "rb"))$(1), sep="\n")'
 
-.PHONY: build demo test test-slow test-bugs test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
+.PHONY: build everything demo test test-slow test-alone test-real test-virtual test-bugs test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
 .DEFAULT_GOAL := build
 
 # Everything for development. `make demo` and `make test` install and compile only what they need.
 build: $(VENV)/test $(VENV)/bench $(VENV)/built-bench
+
+# What all tests, the linters and the site need.
+everything: build $(VENV)/libraries $(VENV)/dynalite/installed $(VENV)/lint $(VENV)/site
+	@$(BIN)/python -m compileall -q dynafast
 
 # Compiling and fetching packages run side by side. Those of the tests come along, unless only the demo is asked for.
 WITH_TESTS := $(filter-out demo site client,$(or $(MAKECMDGOALS),build))
@@ -56,29 +60,39 @@ $(addprefix $(VENV)/,test bench libraries lint site): $(VENV)/%: $(VENV)/install
 demo: $(VENV)/built
 	@$(BIN)/dynafast demo
 
+PYTEST := $(BIN)/python -m pytest --quiet --override-ini console_output_style=classic
 # A file's tests stay together, since they may share a cluster. Many tests wait for real nodes, so it takes three
 # workers to keep two cores busy.
-PYTEST := $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder --quiet \
-    --override-ini console_output_style=classic
+BY_FILE := --numprocesses 3 --dist loadfile --no-loadscope-reorder
+# Tests in virtual time share nothing, and never wait.
+BY_TEST := --numprocesses 2 --dist worksteal
 
 # tests/suites.py says which tests are quick.
 test: $(VENV)/built $(VENV)/test
-	@$(PYTEST) --suite quick
+	@$(PYTEST) $(BY_FILE) --suite quick
 
 # A peer of the DynamoDB gateway in tests and benchmarks. Needs Node.js and npm.
 $(VENV)/dynalite/installed: $(VENV)/installed
 	@npm install --silent --no-audit --no-fund --ignore-scripts --prefix $(VENV)/dynalite dynalite@4.0.0
 	@touch $@
 
-# Tests that measure latency run first, with the machine to themselves.
-test-slow: build $(VENV)/libraries $(VENV)/dynalite/installed
-	@$(BIN)/python -m pytest --quiet -m alone
-	@$(PYTEST) --suite slow -m 'not alone'
+# The parts run in turn, since the tests that measure latency need the machine to themselves.
+test-slow: test-alone
+	@$(MAKE) --no-print-directory test-real test-virtual
+
+test-alone: build
+	@$(PYTEST) --suite alone $$(grep --recursive --files-with-matches --include='test_*.py' 'mark\.alone' tests)
+
+test-real: build $(VENV)/libraries $(VENV)/dynalite/installed
+	@$(PYTEST) $(BY_FILE) --suite real --durations 15
+
+test-virtual: build
+	@$(PYTEST) $(BY_TEST) --suite virtual --durations 15
 
 # The tests that inject bugs into compiled code run on a copy, since the shipped modules have none.
 WITH_BUGS := $(BIN)/python -m tests.bugs
 test-bugs: $(VENV)/built $(VENV)/test
-	@$(WITH_BUGS) -m pytest --numprocesses 2 --quiet --suite bugs
+	@$(WITH_BUGS) -m pytest $(BY_TEST) --quiet --suite bugs
 	@$(WITH_BUGS) -m tests.bugs.reach
 
 test-all: test

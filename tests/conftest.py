@@ -51,11 +51,7 @@ def pytest_collection_finish():
 
 
 def pytest_addoption(parser):
-    parser.addoption(
-        "--suite",
-        choices=["lint", "quick", "bugs", "slow"],
-        help="only the tests of `make lint`, `make test`, `make test-bugs` or `make test-slow`",
-    )
+    parser.addoption("--suite", choices=suites.NAMES, help="only the tests of one suite: see tests/suites.py")
 
 
 def pytest_configure(config):

@@ -1,4 +1,4 @@
-"""Which tests `make lint`, `make test` and `make test-bugs` run. `make test-slow` runs all others."""
+"""The suite of each test. `make lint`, `make test` and `make test-bugs` run one each, and `make test-slow` the rest."""
 
 from functools import cache
 from pathlib import Path
@@ -20,7 +20,12 @@ QUICK = [
     *("storage/test_conformance.py", "web/test_view.py", "load/test_verdicts.py"),
 ]
 SLOW_MARKS = {"slow", "alone", "hypothesis"}  # Hypothesis marks its property tests itself
-ENTRIES = {"lint": LINT, "quick": QUICK, "bugs": BUGS}
+
+# The slow tests in these run in virtual time, so a busy machine cannot fail them. All other slow tests are `real`.
+VIRTUAL = ["bugs", "core", "mutants", "sim", "dynamodb/test_simulation.py"]
+
+ENTRIES = {"lint": LINT, "quick": QUICK, "bugs": BUGS, "virtual": VIRTUAL}
+NAMES = [*ENTRIES, "alone", "real"]
 
 
 @cache
@@ -35,4 +40,8 @@ def suite_of(item):
     marks = {mark.name for mark in item.iter_markers()}
     if "compiled_bugs" in marks and has_tests("bugs", item.path):
         return "bugs"
-    return "quick" if has_tests("quick", item.path) and marks.isdisjoint(SLOW_MARKS) else "slow"
+    if has_tests("quick", item.path) and marks.isdisjoint(SLOW_MARKS):
+        return "quick"
+    if "alone" in marks:
+        return "alone"
+    return "virtual" if has_tests("virtual", item.path) else "real"

@@ -1,6 +1,7 @@
 """The Makefile where a checkout is not as it should be, the stages of CI, and the workflows that call them."""
 
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -43,13 +44,15 @@ def test_the_workflow_builds_wheels_by_the_command_that_people_use() -> None:
     assert "packaging/wheels.py" in done.stdout, done.stderr
 
 
-def _ci(checkout: Path, *stages: str) -> tuple[subprocess.CompletedProcess[str], list[str]]:
-    """Run `.ci/run` with programs that only note their calls, and return those too."""
+def _ci(checkout: Path, *stages: str, make: str = "") -> tuple[subprocess.CompletedProcess[str], list[str]]:
+    """Run `.ci/run` with programs that only note their calls, and return those too. *make* is more for that to do."""
     shutil.copytree(ROOT / ".ci", checkout / ".ci")
     log = checkout / "log"
     log.touch()
-    for program in ("bin/make", ".venv/bin/python", ".venv/bin/dynafast"):
-        _program(checkout / program, f'echo "${{0##*/}} $*" >> "{log}"')
+    noting = f'echo "${{0##*/}} $*" >> "{log}"'
+    _program(checkout / "bin/make", f"{noting}\n{make}")
+    for program in (".venv/bin/python", ".venv/bin/dynafast"):
+        _program(checkout / program, noting)
     for installer in ("apt-get", "micromamba", "sudo"):
         _program(checkout / "bin" / installer, "exit 0")
     environment = {"PATH": f"{checkout}/bin:{os.environ['PATH']}", "HOME": str(checkout)}
@@ -60,18 +63,46 @@ def _ci(checkout: Path, *stages: str) -> tuple[subprocess.CompletedProcess[str],
 def test_the_stages_of_the_workflow_add_up_to_the_whole_of_ci(tmp_path: Path) -> None:
     workflow = yaml.safe_load((ROOT / ".github" / "workflows" / "ci.yml").read_text())
     side_by_side = []
-    for stage in workflow["jobs"]["stage"]["strategy"]["matrix"]["stage"]:
-        done, calls = _ci(tmp_path / stage, stage)
+    for stages in workflow["jobs"]["stage"]["strategy"]["matrix"]["stage"]:
+        done, calls = _ci(tmp_path / stages.split()[0], *stages.split())
         assert done.returncode == 0, done.stderr
         side_by_side += calls
     done, whole = _ci(tmp_path / "whole")
     assert done.returncode == 0, done.stderr
-    assert side_by_side == whole
+    assert sorted(side_by_side) == sorted(whole)
     assert "make test" in whole
-    assert whole[-1] == "make test-slow"
+
+
+def test_ci_ends_with_the_time_of_each_stage_and_the_summaries_of_pytest(tmp_path):
+    done, _ = _ci(tmp_path, make='test "$1" != test || echo "7 passed in 0.50s"')
+    _, end = done.stdout.split("==== all stages took")
+    *times, summary = end.splitlines()[1:]
+    assert {line.split()[0] for line in times} == set(re.findall(r"(?m)^stage_(\w+)\(", (ROOT / ".ci/run").read_text()))
+    assert summary == "7 passed in 0.50s"
+
+
+@pytest.mark.parametrize(
+    ("target", "stage"), [("everything", "build"), ("test", "quick"), ("lint", "lint"), ("test-virtual", "virtual")]
+)
+def test_a_failure_in_any_lane_fails_ci(tmp_path, target, stage):
+    done, _ = _ci(tmp_path, make=f'test "$1" != {target}')
+    assert done.returncode == 1
+    assert re.findall(r"(\w+) +FAILED", done.stdout) == [stage]
+
+
+def test_a_stage_fails_at_its_first_failing_command(tmp_path):
+    done, calls = _ci(tmp_path, "alone", make='test "$1" != build')
+    assert (done.returncode, calls) == (1, ["make build"])
+
+
+@pytest.mark.parametrize("warning", ["_ext/keys.c:12:3: warning: unused", "warning: _ext/keys.pyx:1:0: Unreachable"])
+def test_a_warning_of_a_compiler_fails_ci(tmp_path, warning):
+    done, _ = _ci(tmp_path, "build", make=f"echo '{warning}' >&2")
+    assert done.returncode == 1
+    assert "has printed a warning" in done.stdout
 
 
 def test_an_unknown_stage_is_refused_before_anything_runs(tmp_path: Path) -> None:
     done, calls = _ci(tmp_path, "lint", "fast")
     assert (done.returncode, calls) == (2, [])
-    assert "no stage 'fast': name one of demo lint simulator quick slow" in done.stderr
+    assert "no stage 'fast': name one of build alone quick" in done.stderr

@@ -138,7 +138,7 @@ def test_an_option_that_would_be_ignored_is_refused(words):
 
 
 def test_seeded_schedules_keep_the_guarantees_and_need_a_fault_to_be_uncertain():
-    tally = explore(range(1000, 1600))
+    tally = explore(range(100_000, 100_600))
     assert tally.failed == 0, tally.findings
     assert {outcome for _, has_fault, outcome in tally.outcomes if not has_fault} == {"ok"}
 
