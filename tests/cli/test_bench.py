@@ -88,6 +88,7 @@ def test_a_search_ends_at_its_limit_and_writes_a_page(run, bench, tmp_path):
         assert "Highest rate that met the SLA: 200 requests/s" in text
 
 
+@pytest.mark.alone
 def test_a_missed_sla_names_the_node_that_others_waited_for(bench, cluster, client):
     with measuring(client, *bench, "--w=3", "--seconds=3", "--sla=p99=100ms", "--json") as process:
         cluster.nodes[2].pause()
@@ -98,6 +99,7 @@ def test_a_missed_sla_names_the_node_that_others_waited_for(bench, cluster, clie
     assert any("n3" in wait["cause"] for wait in json.loads(out)["waits"])
 
 
+@pytest.mark.alone
 def test_a_frozen_node_is_named(bench, cluster, client):
     with measuring(client, *bench, "--seconds=600", "--sla=p99=100ms") as process:
         cluster.nodes[1].pause()

@@ -131,6 +131,7 @@ def test_no_request_fails_while_nodes_are_killed_and_stopped_and_started(cluster
         assert sum(call.result() for call in calls) > 16
 
 
+@pytest.mark.alone
 def test_frozen_node_delays_requests_and_fails_none(cluster: Cluster, client: Client) -> None:
     work(client, "pause before", 10)
     cluster.nodes[3].pause()
@@ -154,6 +155,7 @@ def await_unseen(cluster: Cluster, dead: list[str]) -> None:
                 assert time.monotonic() < deadline, f"{node.name} has not noticed"
 
 
+@pytest.mark.alone
 def test_two_of_three_replicas_dead_is_unavailable_fast(cluster: Cluster, client: Client) -> None:
     client.put(b"quorum", b"v")
     replicas = client.ring(b"quorum")["preference"][:3]

@@ -50,6 +50,7 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
             client.delete(key)
         secrets[b"expired"] = os.urandom(100)
         client.put(b"expired", secrets[b"expired"], ttl=0.05)
+        wait_until(lambda: client.get(b"expired").value is None, "the value has expired")
         result = compact(cluster)
         assert (result.returncode, result.stdout.count("compacted")) == (0, 2)
         wait_until(lambda: not any(on_disk(cluster.folder, value) for value in secrets.values()), "they are erased")

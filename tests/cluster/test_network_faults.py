@@ -48,6 +48,7 @@ def test_an_async_client_stays_on_its_side(cluster, backend):
     run(backend, main)
 
 
+@pytest.mark.alone
 def test_a_delay_applies_only_between_its_groups(cluster):
     """A call cannot be faster than the delay allows. Without the delay, the fastest of many is far below that."""
 

@@ -228,6 +228,7 @@ def test_five_hundred_connections_are_served(five: Cluster) -> None:
             assert answers[1][:2] == [8, 7]
 
 
+@pytest.mark.alone
 def test_with_one_of_five_dead_or_frozen_everything_at_2_2_succeeds_and_with_two_replicas_dead_it_fails_fast(
     tmp_path: Path,
 ) -> None:

@@ -96,6 +96,7 @@ def test_a_last_response_reaches_a_client_that_is_still_sending(site, tls, line,
 
 @with_and_without_tls
 @pytest.mark.parametrize("line", ["", "Connection: close\r\n"])
+@pytest.mark.alone
 def test_a_shutdown_waits_for_a_slow_reader_but_not_for_an_idle_one(site, monkeypatch, tls, line):
     monkeypatch.setattr(connections, "CLOSING_S", 0.1)
 

@@ -178,9 +178,11 @@ def test_any_bytes_can_be_a_key(cluster: Cluster, http: httpx.Client, key: bytes
 
 
 def test_a_value_with_a_ttl_expires(http: httpx.Client) -> None:
-    http.put("/keys/short?ttl=0.2", content=b"x")
+    assert http.put("/keys/short?ttl=0.2", content=b"x").status_code == 204
+    assert http.put("/keys/long?ttl=1h", content=b"x").status_code == 204
     assert http.put("/keys/brief?ttl=200ms", content=b"x").status_code == 204
     until(lambda: http.get("/keys/short").status_code == http.get("/keys/brief").status_code == 404)
+    assert http.get("/keys/long").content == b"x"
 
 
 def samples(http: httpx.Client) -> dict[tuple[str, ...], float]:
