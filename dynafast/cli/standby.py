@@ -1,8 +1,10 @@
 """``dynafast mirror``, ``promote`` and ``demote``: keep a standby cluster up to date, and fail over to it and back."""
 
+import re
 import signal
 import sys
 import time
+from functools import partial
 
 import click
 
@@ -21,6 +23,7 @@ from dynafast.copies.driver import run
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import Meter
 from dynafast.errors import ConfigError, IncompleteError, RefusedError
+from dynafast.protocol.address import split_addresses
 from dynafast.protocol.standby import ClusterRole, Phase
 from dynafast.system.log_queue import queue_stderr
 
@@ -49,9 +52,9 @@ def mirror(
 ) -> None:
     """Keep a standby cluster up to date.
 
-    The source (--at) must run with --feed. The target must be empty, or a standby. It then refuses all other writes
-    until dynafast promote. The mirror keeps its position in the standby, so it can be killed and started again on any
-    machine, preferably near the standby.
+    The source (--at) must run with --feed. The target must be empty, or a standby of this source, which dynafast demote
+    --standby-of can make it. It then refuses all other writes until dynafast promote. The mirror keeps its position in
+    the standby, so it can be killed and started again on any machine, preferably near the standby.
 
     If the source accepts a loss of data, the mirror exits with 4, so that the standby keeps its copy. To let it
     continue, run dynafast demote on the standby.
@@ -139,21 +142,40 @@ def promote(*, accept_loss: bool, at: tuple[str, ...], timeout: float) -> None:
 
 
 @click.command()
+@click.option(
+    "--standby-of",
+    metavar="SOURCE",
+    help="Let a mirror of this cluster replace all data. Give its id, or a node that takes the same --ca and --token.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @node_options()
-def demote(*, yes: bool, at: tuple[str, ...], timeout: float) -> None:
+def demote(*, standby_of: str | None, yes: bool, at: tuple[str, ...], timeout: float) -> None:
     """Make a cluster a read-only standby.
 
-    This changes no data. But the next mirror into the cluster replaces all its keys with the source's. Use it to stop
-    writes for a planned failover, and to fail back. All members must be up.
+    This changes no data. Use it to stop writes for a planned failover. All members must be up. As long as no other
+    cluster has been promoted in its place, dynafast promote undoes it.
 
-    As long as no other cluster has been promoted in its place, dynafast promote undoes it.
+    To fail back, add --standby-of. The next mirror of that source replaces all keys of this cluster with its own.
     """
+    owner = b"" if standby_of is None else _cluster_id(standby_of, timeout)
+    replacement = f", and let a mirror of cluster {owner.hex()} replace its data" if owner else ""
     with open_client(at, timeout) as client:
         if not yes:
             status = client.status()
             nodes = ", ".join(f"{member['name']} at {member['address']}" for member in status["members"])
             print_text(f"{'standby' if 'standby' in status else 'primary'} cluster {status['cluster']['id']}: {nodes}")
-            click.confirm("Refuse all writes to this cluster, and let a mirror replace its data?", abort=True)
-        client._run(Call.demote)
+            click.confirm(f"Refuse all writes to this cluster{replacement}?", abort=True)
+        role = client._run(partial(Call.demote, owner=owner))
     click.echo("demoted: the cluster refuses writes")
+    if role.owner:
+        click.echo(f"a mirror of cluster {role.owner.hex()} may replace its data")
+
+
+def _cluster_id(name: str, timeout: float) -> bytes:
+    """Return the id of the cluster that ``--standby-of`` names."""
+    if re.fullmatch("[0-9a-f]{32}", name):
+        return bytes.fromhex(name)
+    if ":" not in name:
+        raise click.UsageError(f"--standby-of takes HOST:PORT, or a cluster's id of 32 hex digits; got {name!r}")
+    with _client("--standby-of", tuple(split_addresses(name)), timeout, *secrets()) as source:
+        return bytes.fromhex(source.status()["cluster"]["id"])

@@ -183,7 +183,7 @@ def mirror(
 
     Args:
         source: a client of the cluster to copy, whose nodes all run with ``--feed``.
-        target: a client of an empty cluster or of a standby, with an admin token if it needs one.
+        target: a client of an empty cluster or of a standby of *source*, with an admin token if it needs one.
         once: end when the standby has every write that was acknowledged before the call.
         rate: copy at most so many keys per second; None: no limit.
         timeout: seconds without progress after which it gives up at the start, or with *once*. Otherwise it waits.
@@ -192,8 +192,9 @@ def mirror(
         lag: is called about once a second with the standby's lag in seconds, likewise.
 
     Raises:
-        RefusedError: the target has data or has been promoted, another mirror has taken over, or the source has no
-            feed. With the code ``would-lose``, the source has accepted a loss of data that the standby may still have.
+        RefusedError: the target has data that no mirror of this source has written, it has been promoted, another
+            mirror has taken over, or the source has no feed. With the code ``would-lose``, the source has accepted a
+            loss of data that the standby may still have.
         UnavailableError: with *once*, too few nodes of either cluster respond.
         IncompleteError: with *once*, a node of the standby that is down may keep keys that the source has deleted.
     """

@@ -301,22 +301,11 @@ class Mirror:
         if source == target:
             raise RefusedError("--at and --to name the same cluster", code="conflict")
         if role.term and role.phase != Phase.STANDBY:
-            raise RefusedError(_NO_STANDBY[role.phase], code="conflict")
+            raise RefusedError(_NO_STANDBY[role.phase].format(source=source.hex()), code="conflict")
         if role.source not in (b"", source):
-            message = (
-                f"the target is a standby of cluster {role.source.hex()}: dynafast demote frees it for a new source"
-            )
-            raise RefusedError(message, code="conflict")
+            raise RefusedError(_OTHER_SOURCE.format(other=role.source.hex(), source=source.hex()), code="conflict")
         if not role.source:
-            if not (yield from _is_empty(self._of_target)):
-                yield from self._check_direction(is_demoted=self._source.is_demoted)
-                if not role.term:
-                    raise RefusedError(_NOT_EMPTY, code="conflict")
-            if not role.term:
-                role = yield from self._of_target(Call.demote)
-            yield from self._of_target(_converge)  # no write from its time as a primary may come to light later
-            role = role._replace(source=source, complete=False, swept=(yield from _is_empty(self._of_target, ())))
-            role = role._replace(losses=losses)
+            role = (yield from self._adopt(role))._replace(losses=losses)
         elif not role.cursor:
             role = role.for_full_copy()  # an earlier mirror may have copied keys that have been deleted since
         self._role = role
@@ -334,12 +323,33 @@ class Mirror:
         self._writer = Writer(ACTOR + role.term, role.generation << COUNTER_BITS, mirror=[role.term, role.generation])
         self._notify("resuming from the standby's checkpoint" if role.cursor else "copying all keys")
 
+    def _adopt(self, role: ClusterRole) -> Job[ClusterRole]:
+        """Return the role for the first copy of a term. Refuse a target whose data the source may not replace."""
+        if not (yield from _is_empty(self._of_target)):
+            yield from self._check_direction(is_demoted=self._source.is_demoted)
+            self._check_owner(role)
+        if not role.term:
+            role = yield from self._of_target(Call.demote)
+
+        # No write from its time as a primary may come to light later. One may have arrived since the first look.
+        yield from self._of_target(_converge)
+        is_blank = yield from _is_empty(self._of_target, ())
+        if not is_blank and not (yield from _is_empty(self._of_target)):
+            self._check_owner(role)
+        return role._replace(source=self._source.id, complete=False, swept=is_blank)
+
     def _check_direction(self, *, is_demoted: bool) -> Job[None]:
         """Refuse to replace the target's data if source and target may have been swapped."""
         if (yield from _is_empty(self._of_source)):
             raise RefusedError(_EMPTY_SOURCE, code="conflict")
         if is_demoted:
             raise RefusedError(_DEMOTED_SOURCE, code="conflict")
+
+    def _check_owner(self, role: ClusterRole) -> None:
+        """Refuse to replace data, unless a mirror of this source has written it or an operator has given it up."""
+        if role.owner != self._source.id:
+            advice = ". To keep it, and take writes again, run dynafast promote on it" if role.term else ""
+            raise RefusedError(_NOT_EMPTY.format(source=self._source.id.hex()) + advice, code="conflict")
 
     def _await_hints(self) -> Job[Absent | None]:
         """Wait for hinted handoff. Unlike a backup, a full copy does not settle for less than all writes."""
@@ -497,8 +507,12 @@ class Mirror:
             yield from sleep(pause_s)
 
 
-_REPLACE = "Check that --at and --to are not swapped. To discard the target's data, run dynafast demote on it"
-_NOT_EMPTY = f"the target has data, which a mirror would replace. {_REPLACE}"
+_REPLACE = (
+    "Check that --at and --to are not swapped, and that this mirror is still wanted."
+    " To discard the target's data, run dynafast demote --standby-of {source} on it"
+)
+_NOT_EMPTY = f"the target has data, which no mirror of this source has written. {_REPLACE}"
+_OTHER_SOURCE = f"the target is a standby of cluster {{other}}. {_REPLACE}"
 _EMPTY_SOURCE = (
     "the target has data and the source has none: are --at and --to swapped?"
     " A mirror does not empty a cluster. If they are right, write any key to the source first"

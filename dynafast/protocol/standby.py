@@ -29,6 +29,7 @@ class ClusterRole(NamedTuple):
         phase: a `Phase`.
         generation: how often a mirror has started in this term; 0 unless the phase is `Phase.STANDBY`.
         nonce: tells apart two mirrors that ask for the same generation. A node keeps the first one that it hears of.
+            A demotion has generation 0, and the id of the `owner` as its nonce.
         sequence: numbers the checkpoints of a generation.
         source: the id of the cluster that is copied; empty: no mirror has started in this term.
         cursor: where the source's feed continues; empty: everything must be copied.
@@ -58,6 +59,11 @@ class ClusterRole(NamedTuple):
     def rank(self) -> tuple[int, int, int]:
         """What orders roles. Checkpoints do not change it."""
         return self.term, self.phase, self.generation
+
+    @property
+    def owner(self) -> bytes:
+        """The id of the only cluster whose mirror may replace this one's data; empty: there is none."""
+        return (self.source or self.nonce) if self.phase == Phase.STANDBY else b""
 
     def holds(self, other: ClusterRole) -> bool:
         """Whether this is *other*, or another checkpoint of it."""

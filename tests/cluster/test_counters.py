@@ -294,7 +294,7 @@ def test_a_promoted_standby_continues_the_count_and_fails_back(command):
         count_to_111(first)
         for source, target, client, expected in ((one, two, second, 111), (two, one, first, 1111)):
             command(source, "mirror", "--to", target.addresses[0], "--once")
-            command(source, "demote", "--yes")
+            command(source, "demote", "--yes", "--standby-of", target.addresses[0])
             command(source, "mirror", "--to", target.addresses[0], "--once")
             with pytest.raises(RefusedError, match="standby"):
                 client.counter("views").add()

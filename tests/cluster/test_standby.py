@@ -1,6 +1,7 @@
 """``dynafast mirror``, ``promote`` and ``demote`` with real processes. The tests share two clusters, in order."""
 
 import itertools
+import re
 import subprocess
 import sys
 import threading
@@ -307,6 +308,14 @@ def test_failover_and_failback(source, standby):
     standby.nodes[2].start()
 
     assert operate("demote", source, "--yes").returncode == 0
+    advice = re.search(r"dynafast demote (--standby-of \w+)", mirror_once(standby, source).stderr)[1]
+    with source.client() as old, standby.client() as client:
+        with pytest.raises(RefusedError, match=advice):
+            dynafast.mirror(client, old, once=True)
+        assert old.get("lost").found
+    assert "its own standby" in operate("demote", source, "--yes", "--standby-of", source.addresses[1]).stderr
+    assert operate("demote", source, "--yes", "--standby-of", "site-b").returncode == 2
+    assert operate("demote", source, "--yes", *advice.split()).returncode == 0
     assert mirror_once(standby, source).returncode == 0
     assert operate("demote", standby, "--yes").returncode == 0
     assert mirror_once(standby, source).returncode == 0
@@ -325,8 +334,8 @@ def test_either_side_may_have_tls(source):
         assert mirror_once(source, secure).returncode == 0
         assert run("promote", *place(secure)).returncode == 0
         secure.level = Level.READ
-        assert operate("demote", source, "--yes").returncode == 0
         with secure.client() as client:
+            assert operate("demote", source, "--yes", "--standby-of", client.status()["cluster"]["id"]).returncode == 0
             client.put("secret", "value")
         assert mirror_once(secure, source).returncode == 0
     with source.client() as client:

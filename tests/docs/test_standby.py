@@ -15,5 +15,6 @@ def test_a_cluster_fails_over_and_back(tmp_path):
             for text in (start.replace("&", "--once"), *commands):
                 if reader.type(text).startswith("promoted") and "7421" in text:
                     two.put("after", two.get("before").value)
+            reader.type(start.replace("&", "--once"))
         assert one.get("after").value == b"failover"
         assert ("standby" in one.status(), "standby" in two.status()) == (False, True)

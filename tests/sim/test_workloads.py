@@ -33,6 +33,7 @@ def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
         ("standby-takes-writes", ["standby"], "standby-is-read-only"),
         ("open-while-promoting", ["standby"], "standby-is-read-only"),
         ("mirror-either-way", ["standby"], "mirror-keeps-direction"),
+        ("mirror-over-any-data", ["standby"], "mirror-keeps-promoted"),
         ("promote-stream-without-feed", ["standby", "dynamodb"], "promotion-works"),
         ("increment-on-known-corruption", ["feed", "backup"], "backups-work"),
         ("sweep-without-fence", ["dynamodb"], "swept"),

@@ -70,6 +70,10 @@ def _open_early(refuses: Function, task: Standby, *given: object) -> object:
     return task.role.phase != Phase.PROMOTING and refuses(task, *given)
 
 
+def _in_any_phase(role: ClusterRole) -> bytes:
+    return role.source or role.nonce
+
+
 def _by_generation(role: ClusterRole) -> tuple[int, int, int]:
     return role.term, role.generation + 2 * (role.phase != Phase.STANDBY), role.phase
 
@@ -122,6 +126,8 @@ BUGS = {
     "stay-impatient": bug("slow-value", instead(mirror, "SLOWNESS_MAX", mirror.SLOWNESS_MIN)),
     "mirror-both-ways": bug("cycles", around(mirror, "_checked_source", _any_source)),
     "mirror-either-way": bug("wrong-way", instead(Mirror, "_check_direction", skipped())),
+    "mirror-over-any-data": bug("forgotten-mirror", instead(Mirror, "_check_owner", nothing)),
+    "owner-outlasts-promotion": bug("forgotten-mirror", instead(ClusterRole, "owner", property(_in_any_phase))),
     "mirror-half-a-copy": bug("source-is-half-a-copy", around(mirror, "_checked_source", _any_source)),
     "mirror-into-itself": bug("cycles", around(mirror, "_role_and_id", _any_target)),
     # The next bugs concern APPLY_PAGE. Most are in ``_ext/request/apply_page.pyx``.

@@ -29,7 +29,14 @@ from dynafast.sim.run import Simulation
 from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Begin, Program
-from dynafast.sim.workloads.standby import MirrorProcess, check_equal, mirror_once, promote, second_cluster
+from dynafast.sim.workloads.standby import (
+    MirrorProcess,
+    check_equal,
+    demoting_for,
+    mirror_once,
+    promote,
+    second_cluster,
+)
 
 
 class Pair(FeedCluster):
@@ -167,7 +174,7 @@ def failback(pair: Pair) -> None:
         pair.write(pair.target, b"old", key)
     pair.write(pair.target, b"old", b"lost")
     pair.expect(mirror_once(pair.source, pair.target).error, "a cluster with data is refused")
-    pair.call(pair.target, Call.demote)
+    pair.call(pair.target, demoting_for(pair.source))
     for key, host in zip(keys, pair.target.hosts * 4, strict=True):
         pair.plant(host, key, host.node.coordinator.time)
     pair.mirror()
@@ -461,16 +468,47 @@ def cycles(pair: Pair) -> None:
 def wrong_way(pair: Pair) -> None:
     """Source and target are swapped: at a move into an empty cluster, and at a failback. No data is replaced."""
     pair.write(pair.source, b"old")
-    pair.call(pair.source, Call.demote)
+    pair.call(pair.source, demoting_for(pair.target))
     pair.expect(mirror_once(pair.target, pair.source).error, "an empty source is refused")
     pair.mirror()
     pair.promote()
     pair.write(pair.target, b"new")
-    pair.call(pair.target, Call.demote)
+    pair.call(pair.target, demoting_for(pair.source))
     pair.expect(mirror_once(pair.source, pair.target).error, "a demoted source is refused")
     pair.promote()
     pair.expect(mirror_once(pair.target, pair.source).error is None, "the failback succeeds")
     pair.has(pair.source, [b"new"])
+
+
+def forgotten_mirror(pair: Pair) -> None:
+    """A promoted cluster is demoted. Its old mirror replaces nothing, until a demotion names that mirror's source."""
+    pair.write(pair.source, b"old")
+    pair.mirror()
+    pair.call(pair.target, Call.demote)
+    pair.mirror()
+    for _ in range(2):
+        pair.promote()
+        pair.write(pair.target, b"new")
+        pair.call(pair.target, Call.demote)
+        pair.expect("--standby-of" in str(mirror_once(pair.source, pair.target).error), "the old mirror is refused")
+        pair.has(pair.target, [b"new"])
+        pair.call(pair.target, demoting_for(pair.source))
+        pair.mirror()
+
+
+def write_while_a_mirror_starts(pair: Pair) -> None:
+    """A client writes to a cluster that a mirror has just found empty. That write stays."""
+    pair.write(pair.source, b"old")
+    merge = Standby._merge
+
+    def after_a_write(standby: Standby, role: ClusterRole) -> None:
+        if role.term and not any(pair.stores(host, KEY) for host in pair.target.hosts):
+            pair.plant(pair.target.hosts[0], KEY, pair.target.time)
+        merge(standby, role)
+
+    with patch.object(Standby, "_merge", after_a_write):
+        pair.expect("has data" in str(mirror_once(pair.source, pair.target).error), "the mirror is refused")
+    pair.has(pair.target, [b"stray"])
 
 
 def source_is_half_a_copy(pair: Pair) -> None:

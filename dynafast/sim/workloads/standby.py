@@ -132,6 +132,11 @@ def promote(standby: Simulation) -> None:
     admin.stop()
 
 
+def demoting_for(source: Simulation) -> Begin:
+    """Return the call of ``dynafast demote --standby-of``."""
+    return partial(Call.demote, owner=source.facts.cluster)
+
+
 def _catch_up(source: Simulation, target: Simulation) -> None:
     if (error := mirror_once(source, target).error) is not None:
         raise ViolationError("standby-catches-up", f"the mirror has failed without a fault: {error}")
@@ -165,7 +170,7 @@ def _mirror_the_wrong_way(source: Simulation, target: Simulation) -> None:
     """Try to mirror the source, which is still empty, over data. Then empty the target, so that it can be a standby."""
     _call(target, lambda call: call.put(KEY, b"precious"))
     target.converge()
-    _call(target, Call.demote)
+    _call(target, demoting_for(source))
     error = mirror_once(source, target).error
     if "swapped" not in str(error) or not state_of(target, KEY, target.time)[0]:
         raise ViolationError("mirror-keeps-direction", f"a mirror of an empty cluster over data has ended with {error}")
@@ -203,6 +208,18 @@ def _fail_over(source: Simulation, target: Simulation) -> None:
         from dynafast.sim.dynamodb.streams import check_promoted  # here: it needs an extra
 
         check_promoted(source, target, warnings)
+
+
+def _restart_forgotten_mirror(source: Simulation, target: Simulation, rng: Random) -> None:
+    """Demote the promoted cluster, perhaps for a third one. The old mirror starts again, and must keep its writes."""
+    for _ in range(rng.choice([1, 2])):
+        _call(target, partial(Call.demote, owner=rng.choice([b"", b"a third cluster."])))
+    process = MirrorProcess(source, target, once=rng.random() < 0.5)
+    source.world.run(source.world.now + 3 * SECOND)
+    process.kill()
+    _check_values(target, [KEY], b"promoted", "mirror-keeps-promoted")
+    if not _call(target, Call.exchange_role)[0].complete:
+        raise ViolationError("mirror-keeps-promoted", f"an old mirror has begun a full copy: {process.said}")
 
 
 def _check_values(standby: Simulation, keys: list[bytes], value: bytes, invariant: str) -> None:
@@ -350,6 +367,7 @@ def run(source: Simulation) -> Phases:
     target.converge()
     check_lasting(source, target, "standby-equals-source")
     _fail_over(source, target)
+    _restart_forgotten_mirror(source, target, world.random("forgotten"))
     if (rng := world.random("disasters")).random() < DISASTERS:
         _outlive_disasters(source, rng)
     source.outcomes["mirror change"] = sum(process.mirror.count for process in processes)
