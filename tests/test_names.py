@@ -10,25 +10,25 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 435),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 431),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 25),
-    (r"folders?", "directory", 249),
+    (r"folders?", "directory", 248),
     (r"damage[ds]?", "corrupt", 30),
     (r"processors?", "core, CPU", 8),
     (r"figures", "metrics", 3),
     (r"round numbers?", "GC epoch", 4),
-    (r"(a|the|each|every|one|log s) flush(es)?", "sync, unless a memtable is written", 15),
+    (r"(a|the|each|every|one|log s) flush(es)?", "sync, unless a memtable is written", 13),
     (r"repeated (put|write|request)s?", "retry", 1),
     (r"hybrid times?", "timestamp", 18),
     (r"rooms?", "layer, budget, free space", 137),
     (r"withdr[ae]wn?s?", "revoke", 50),
     (r"fencing numbers?", "fencing token", 1),
-    (r"stor(y|ies)", "scenario", 174),
+    (r"stor(y|ies)", "scenario", 34),
     (r"broken rules?", "injected bug", 4),
     (r"live page", "dashboard", 2),
-    (r"c[ao]mes? to rest", "converge", 12),
-    (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 64),
+    (r"c[ao]mes? to rest", "converge", 5),
+    (r"anew|for ever|for good|go(es)? on", "again, permanently, continue", 61),
 ]
 
 

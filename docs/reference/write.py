@@ -136,7 +136,7 @@ def _simulator() -> str:
     return (
         f"# Scenarios and injected bugs\n\n{NOTE}"
         "Names for the [simulator](../internals/simulation.md)'s `--scenario` and `--break`.\n"
-        "A bug in Cython [needs a checkout](../internals/extending.md#inject-a-bug).\n\n"
+        "Injected bugs [need a checkout](../internals/extending.md#inject-a-bug).\n\n"
         + _table(("described in", "scenarios"), *scenarios)
         + _table(("injected bug", "in", "caught by", "invariants that it can violate"), *bugs)
         + "## Code probes\n\n[Rules](../internals/simulation.md#reached-rules) that have a probe of their own.\n\n"

@@ -162,7 +162,7 @@ def sim(
 
     With --explore, each seed is one schedule, and 10,000 are run unless you pass --count or --minutes.
 
-    Bugs in compiled code need a checkout of the source. The first run with one compiles a copy that has them.
+    Injected bugs need a checkout of the source. The first run with a compiled one builds a copy that has them.
     """
     broken = frozenset(broken_rules)
     workloads = [name for name, is_on in flags.items() if is_on]
@@ -171,6 +171,11 @@ def sim(
     for path in (trace, html, rules):
         if path is not None and not path.parent.is_dir():
             raise click.UsageError(f"{str(path)!r} cannot be written: there is no directory {str(path.parent)!r}")
+    if (broken or hunts) and not bugs():
+        raise ConfigError(
+            "dynafast is installed without injected bugs: run make build in a checkout of the source, and repeat this"
+            " command with its .venv/bin/dynafast"
+        )
     for name in broken:
         if name not in bugs():
             raise ConfigError(f"--break must be one of {', '.join(bugs())}, got {name!r}")
@@ -194,8 +199,8 @@ def sim(
     wanted = sorted(broken)
     if hunts and not broken:
         wanted = [name for name, bug in bugs().items() if bug.scenario in chosen]
-    if absent := lacking(wanted):
-        ctx.exit(_repeat_in_copy(ctx.meta[WORDS], absent))
+    if lacking(wanted):
+        ctx.exit(_repeat_in_copy(ctx.meta[WORDS]))
     if schedule is not None:
         _allow_only(ctx, REPLAY_OPTIONS, "--replay")
         ctx.exit(Exit.DONE if replay_schedule(schedule, bugs=broken, as_json=as_json) else FAILED)
@@ -255,14 +260,8 @@ def _allow_only(ctx: click.Context, names: Collection[str], mode: str) -> None:
             raise click.UsageError(f"{option.opts[0]} does not apply to {mode}: leave it out")
 
 
-def _repeat_in_copy(words: Sequence[str], absent: Sequence[str]) -> int:
+def _repeat_in_copy(words: Sequence[str]) -> int:
     """Run this command on the copy that has the bugs of compiled code. Return the exit status."""
-    if not (CHECKOUT / "tests/bugs/__main__.py").is_file():
-        subject = f"the bug {absent[0]} is" if len(absent) == 1 else f"{len(absent)} of these bugs are"
-        raise ConfigError(
-            f"{subject} in compiled code, which is installed without bugs: run make build in a checkout of"
-            " the source, and repeat this command with its .venv/bin/dynafast"
-        )
     command = [sys.executable, "-P", "-m", "tests.bugs", "-m", "dynafast", "sim", *words]
     process = subprocess.Popen(command, env={**os.environ, "PYTHONPATH": str(CHECKOUT)})  # noqa: S603
     # Ctrl-C reaches that process too, which then deletes the copy.

@@ -1,8 +1,8 @@
 """Finds all scenarios and injected bugs, plays the former and injects the latter.
 
 A *scenario* is a public function in a module whose name contains ``scenarios``. Its one argument is annotated with
-the class that plays it, such as `ScenarioCluster`. The *bugs* are in the ``BUGS`` tables of the modules whose name
-contains ``bugs``. Both are loaded on first use, and those of the gateway only with the extra ``dynamodb``.
+the class that plays it, such as `ScenarioCluster`. The *bugs* are in the ``BUGS`` tables of `dynafast.sim.bugs`,
+which only a checkout has. Both are loaded on first use, and those of the gateway only with the extra ``dynamodb``.
 
 The shipped modules have no bugs. Those of compiled code exist only in the copy of the package that ``tests/bugs``
 builds, which has the module `SWITCHES` in addition.
@@ -42,7 +42,7 @@ class Scenario(NamedTuple):
 def _modules(word: str) -> Iterator[ModuleType]:
     for package in ("scenarios", "bugs", *["dynamodb"] * HAS_GATEWAY):
         for found in pkgutil.iter_modules(import_module(f"dynafast.sim.{package}").__path__, f"{package}."):
-            if word in found.name:
+            if word in found.name and (HAS_GATEWAY or "dynamodb" not in found.name):
                 yield import_module(f"dynafast.sim.{found.name}")
 
 

@@ -37,18 +37,6 @@ def test_in_a_checkout_the_command_runs_on_the_copy(tmp_path):
     assert (tmp_path / "run.html").exists()
 
 
-@pytest.mark.parametrize(
-    ("words", "subject"), [(["--break", "ack-before-w"], "the bug ack-before-w is"), (["--injected-bugs"], "bugs are")]
-)
-def test_an_installed_package_asks_for_a_checkout(tmp_path, monkeypatch, capsys, words, subject):
-    monkeypatch.setattr("dynafast.sim.registry.HAS_COMPILED_BUGS", False)
-    monkeypatch.setattr("dynafast.cli.sim.CHECKOUT", tmp_path)
-    assert main(["sim", *words]) == 2
-    said = capsys.readouterr().err
-    assert f"{subject} in compiled code" in said
-    assert "make build in a checkout" in said
-
-
 def test_a_compiled_bug_is_never_left_out_silently(monkeypatch):
     monkeypatch.setattr("dynafast.sim.registry.HAS_COMPILED_BUGS", False)
     with pytest.raises(ConfigError, match="late-frame is a bug in compiled code"):

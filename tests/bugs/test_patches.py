@@ -34,7 +34,12 @@ def test_the_simulator_lists_just_these_bugs_as_compiled():
     listed = {name for name, bug in bugs().items() if bug.is_compiled}
     patched = {patch.bug for patch in read_patches()}
     assert listed - patched == set(), "these need a patch in tests/bugs"
-    assert patched - listed == set(), "these need a Bug in dynafast/sim/bugs, with compiled=True if it has patches"
+    assert patched - listed == set(), "these need a Bug in tests/bugs/catalog, with compiled=True if it has patches"
+
+
+def test_the_package_has_no_table_of_bugs():
+    tables = [path for path in (ROOT / "dynafast").rglob("*.py") if re.search(r"(?m)^BUGS\b", path.read_text("utf-8"))]
+    assert tables == [], "move these to tests/bugs/catalog"
 
 
 def test_the_shipped_code_names_no_bug():

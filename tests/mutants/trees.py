@@ -19,7 +19,7 @@ from click import ClickException
 from tests.mutants.mutations import SourceFile
 
 HERE = Path(__file__).parent
-PARTS = ("dynafast", "_ext")
+PARTS = ("dynafast", "_ext", "tests/bugs/catalog")
 # Switches that would change how a tree is compiled, or keep Python from caching its bytecode.
 UNWANTED_VARIABLES = ("DYNAFAST_PREBUILT", "DYNAFAST_SANITIZE", "DYNAFAST_ANNOTATE", "PYTHONDONTWRITEBYTECODE")
 

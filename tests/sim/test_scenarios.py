@@ -1,10 +1,12 @@
 """Every scenario passes, and fails with each bug that names it. Those of the gateway are in tests/dynamodb."""
 
 import pickle
+from importlib import import_module
 
 import pytest
 
 from dynafast._ext.clock import Clock, from_ms
+from dynafast.sim.bugs import CATALOG
 from dynafast.sim.bugs.patches import ACTIVE, Bug
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.registry import bugs, catch, injected, play, scenarios
@@ -33,7 +35,8 @@ def test_injected_bug_is_caught_by_its_scenario(name):
 
 def test_every_bug_names_a_scenario_and_none_is_lost():
     assert {bug.scenario for bug in bugs().values()} <= scenarios().keys()
-    assert len(bugs()) >= 424
+    modules = [import_module(f"dynafast.sim.bugs.{path.stem}") for path in CATALOG.glob("*.py")]
+    assert sorted(bugs()) == sorted(name for module in modules for name in module.BUGS) != []
 
 
 @pytest.mark.parametrize("name", ["ack-before-w", "counter-from-context", "lww-merge", "new-version-only"])

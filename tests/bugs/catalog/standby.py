@@ -3,6 +3,8 @@
 from collections.abc import Generator
 from typing import Any
 
+from dynafast.sim.bugs.feed import REPORT_W
+
 from dynafast._ext.data.atomic import Register
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.standby import StandbyCalls
@@ -14,7 +16,6 @@ from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.responses import ABSENT
 from dynafast.protocol.standby import ClusterRole, Phase
-from dynafast.sim.bugs.feed import REPORT_W
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Function, around, during, instead, nothing, showing, skipped
 
 Steps = Generator[Any, Any, Any]

@@ -1,11 +1,12 @@
 """Bugs in the rules by which a write is ranked once, and in the handover of a key's home."""
 
+from dynafast.sim.bugs.nodes import HIDDEN, WRONG
+
 from dynafast._ext.client import exchange
 from dynafast._ext.data.record import Record
 from dynafast.client.calls import apply as apply_calls
 from dynafast.core.copies import apply
 from dynafast.core.requests.home_handover import Handover
-from dynafast.sim.bugs.nodes import HIDDEN, WRONG
 from dynafast.sim.bugs.patches import Bug, instead
 
 REFUSED = ("story: the write ends as",)  # nothing is lost, but a write fails that need not

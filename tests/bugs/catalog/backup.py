@@ -3,6 +3,8 @@
 from collections.abc import Generator
 from typing import Any
 
+from dynafast.sim.bugs.feed import REPORT_W, page_from
+
 from dynafast.copies import lanes, mirror, sink, sorting
 from dynafast.copies.backups import merging, pruning, restoring, saving
 from dynafast.copies.backups.files import Summary
@@ -15,7 +17,6 @@ from dynafast.core.copies.page_reads import _Page
 from dynafast.core.membership import member_changes
 from dynafast.errors import RefusedError
 from dynafast.protocol.standby import ClusterRole
-from dynafast.sim.bugs.feed import REPORT_W, page_from
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
 
 

@@ -1,7 +1,8 @@
 """The injected bugs of expired values, their markers, and touches. Those without a patch are in compiled code."""
 
-from dynafast.client.calls import keys
 from dynafast.sim.bugs.nodes import BACK, LOST, WRONG
+
+from dynafast.client.calls import keys
 from dynafast.sim.bugs.patches import Bug, expecting, instead, nothing
 
 KEPT = expecting("only markers are left")
