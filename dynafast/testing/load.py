@@ -4,6 +4,7 @@ import inspect
 import sys
 import threading
 import time
+from annotationlib import Format
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from concurrent.futures import CancelledError
@@ -152,7 +153,7 @@ class _Schedule:
             raise ValueError(f"events must map times from 0 to {seconds} to functions, as in {{1: node.kill}}")
         try:
             with suppress(ValueError):  # some built-in functions have no signature
-                inspect.signature(function, follow_wrapped=False).bind(0)
+                inspect.signature(function, follow_wrapped=False, annotation_format=Format.FORWARDREF).bind(0)
         except TypeError:
             raise TypeError("the function must take one argument, the number of the call") from None
         self.result = LoadResult(rate, round(rate * seconds))

@@ -349,3 +349,9 @@ def test_a_load_that_repeats_a_failed_test_does_not_inherit_its_assertion():
     except AssertionError:
         result = on_trio(returning(lambda number: 1 / number), rate=1000, seconds=0.01)
     assert (result.errors, result.problems) == ({"ZeroDivisionError": 1}, [])
+
+
+def test_an_annotation_that_only_type_checkers_know_is_not_evaluated():
+    def call(_number: Unknown) -> None: ...  # noqa: F821
+
+    assert run_load(call, rate=100, seconds=0.01).requests == 1
