@@ -75,10 +75,10 @@ class Entropy(SystemRandom):
 class Remade:
     """A transport whose copy is a new one, with connections of its own."""
 
-    _remake: Callable[[], object]
+    _remake: Callable[..., object]
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return self._remake, ()
+    def __reduce__(self: Any) -> tuple[Any, ...]:
+        return partial(self._remake, route=self._core.route), ()
 
 
 def new_transport[TransportT: Remade](
@@ -90,10 +90,12 @@ def new_transport[TransportT: Remade](
     ca: str | Path | None,
     token: Token,
     zone: str | None,
+    route: Callable[[str], str] | None = None,
 ) -> TransportT:
-    """Return a transport of a *kind*, which has not connected yet. The other arguments are those of `Client`."""
+    """Return a transport of a *kind*, which has not connected yet. `Core` describes *route*, and `Client` the rest."""
     plain, encrypt = read_addresses(addresses, ca, token)
     core = Core(plain, timeout_s=timeout_s, clock=monotonic_s, random=Entropy(), token=token, probe=True, zone=zone)
+    core.route = route
     transport = kind(core, resolver, encrypt)
     seeds = plain if encrypt is None else [f"{SCHEME}{address}" for address in plain]
     transport._remake = partial(new_transport, kind, seeds, timeout_s, resolver, ca=ca, token=token, zone=zone)

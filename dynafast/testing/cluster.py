@@ -184,8 +184,8 @@ class Cluster:
             return self._new_client(kind, self.addresses, **options)
         network, nodes = self._relayed(), as_nodes(side, self.nodes)
         client = self._new_client(kind, [node.address for node in nodes], **options)
-        client._core.route = route = partial(network.route, place_of(nodes[0]))
-        for address in self.addresses:  # now, so that forked children need not talk to the relay
+        client._core.route = route = network.route(place_of(nodes[0]))
+        for address in self.addresses:  # now, so that no call waits for the relay
             route(address)
         return client
 

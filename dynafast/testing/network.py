@@ -1,6 +1,7 @@
 """The network of a test cluster that can be split and delayed. It controls the process in `relay`."""
 
 import json
+import socket
 import subprocess
 import sys
 import threading
@@ -11,6 +12,8 @@ from dynafast.protocol.address import RELAY_VARIABLE, parse_address
 from dynafast.testing.processes import ClusterError, Node
 
 Group = Node | Iterable[Node]
+
+ROUTE_S = 30.0  # for the relay to name a port
 
 
 def place_of(node: Node) -> str:
@@ -40,6 +43,24 @@ def numbered(groups: Sequence[Group], known: Sequence[Node]) -> dict[str, int]:
     return numbers
 
 
+class Route:
+    """Tells a client at a *place* where to dial each node. It asks the relay's *port*, so it works in any process."""
+
+    def __init__(self, port: int, place: str) -> None:
+        self._port = port
+        self._place = place
+        self._known: dict[str, str] = {}
+
+    def __call__(self, address: str) -> str:
+        """Return the address that leads to the node with this *address*."""
+        if address not in self._known:
+            host, port = parse_address(address)
+            with socket.create_connection(("127.0.0.1", self._port), ROUTE_S) as relay, relay.makefile() as lines:
+                relay.sendall(f"{self._place} {host} {port} route\n".encode())
+                self._known[address] = f"127.0.0.1:{int(lines.readline())}"
+        return self._known[address]
+
+
 class Network:
     """A relay process, and the faults that it has been told. Call `apply` after you change these.
 
@@ -54,7 +75,6 @@ class Network:
         self.delay_s = 0.0
         self.was_disturbed = False
         self._lock = threading.Lock()
-        self._routes: dict[tuple[str, str], str] = {}
         self.process = subprocess.Popen(  # noqa: S603 - a fixed program
             [sys.executable, "-I", "-S", str(Path(__file__).with_name("relay.py"))],
             stdin=subprocess.PIPE,
@@ -73,12 +93,9 @@ class Network:
         """Return the environment variables that make a node dial its peers through the relay."""
         return {RELAY_VARIABLE: f"{self._port} {place_of(node)}"}
 
-    def route(self, place: str, address: str) -> str:
-        """Return the address at which a client at a *place* reaches the node with an *address*."""
-        if (place, address) not in self._routes:
-            host, port = parse_address(address)
-            self._routes[place, address] = f"127.0.0.1:{self._ask({'route': [place, host, str(port)]})}"
-        return self._routes[place, address]
+    def route(self, place: str) -> Route:
+        """Return the route of a client at a *place*."""
+        return Route(self._port, place)
 
     def apply(self, places: dict[str, str]) -> None:
         """Put the faults into effect. *places* has the place of each address."""

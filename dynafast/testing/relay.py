@@ -4,8 +4,9 @@ It runs as a script, with the standard library alone. A thread of the test would
 and the nodes would suspect each other.
 
 A *place* is where a node runs, or a client beside it. A node connects to the first port that this process prints, sends
-the line ``PLACE HOST PORT``, and gets one byte once it is connected. A client gets a port for each node instead. Each
-line on stdin is a command in JSON, and gets one line in response. The process ends with its stdin.
+the line ``PLACE HOST PORT``, and gets one byte once it is connected. A client sends ``PLACE HOST PORT route`` instead,
+and gets the number of a port that leads to that node. Each line on stdin is a command in JSON, and gets one line in
+response. The process ends with its stdin.
 """
 
 import asyncio
@@ -32,18 +33,16 @@ class Relay:
         self._delay_s = 0.0
         self._crossed_bytes = 0  # between regions
         self._changed = asyncio.Event()
+        self._routes: dict[tuple[str, str, str], int] = {}
         self._servers: list[asyncio.Server] = []
 
     async def run(self) -> None:
         """Serve until stdin ends."""
-        print(await self._listen(self._accept_node), flush=True)  # noqa: T201 - that is the protocol
+        print(await self._listen(self._accept), flush=True)  # noqa: T201 - that is the protocol
         while line := await asyncio.to_thread(sys.stdin.readline):
-            print(await self._obey(json.loads(line)), flush=True)  # noqa: T201
+            print(self._obey(json.loads(line)), flush=True)  # noqa: T201
 
-    async def _obey(self, command: dict[str, Any]) -> int:
-        if "route" in command:
-            place, host, port = command["route"]
-            return await self._listen(partial(self._connect, place, host, port, b""))
+    def _obey(self, command: dict[str, Any]) -> int:
         if "count" in command:
             return self._crossed_bytes
         self._places, self._sides = command["places"], command["sides"]
@@ -56,10 +55,16 @@ class Relay:
         self._servers.append(server := await asyncio.start_server(accept, "127.0.0.1", 0))
         return int(server.sockets[0].getsockname()[1])
 
-    async def _accept_node(self, reader: StreamReader, writer: StreamWriter) -> None:
+    async def _accept(self, reader: StreamReader, writer: StreamWriter) -> None:
         with closing(writer), suppress(OSError, ValueError):
-            place, host, port = (await reader.readline()).decode().split()
-            await self._connect(place, host, port, b"+", reader, writer)
+            match (await reader.readline()).decode().split():
+                case [place, host, port]:
+                    await self._connect(place, host, port, b"+", reader, writer)
+                case [place, host, port, "route"]:
+                    if (place, host, port) not in self._routes:
+                        connect = partial(self._connect, place, host, port, b"")
+                        self._routes[place, host, port] = await self._listen(connect)
+                    writer.write(b"%d\n" % self._routes[place, host, port])
 
     async def _connect(
         self, place: str, host: str, port: str, greeting: bytes, reader: StreamReader, writer: StreamWriter

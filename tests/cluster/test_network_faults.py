@@ -1,5 +1,6 @@
 """`dynafast.testing.Cluster` splits, delays and heals the network of real nodes, here with TLS."""
 
+import pickle
 import time
 
 import pytest
@@ -31,6 +32,8 @@ def test_each_side_sees_only_itself_until_the_split_heals(cluster):
         large.put("cart", "large")
         assert sorted(small.get("cart", r=1).values) == [b"before", b"small"]
         assert sorted(large.get("cart").values) == [b"before", b"large"]
+        with pickle.loads(pickle.dumps(small)) as copy, pytest.raises(UnavailableError):
+            copy.put("cart", "refused")
         cluster.heal()
         cluster.wait_until_clean()
         assert len(small.get("cart", r=3).values) == 3
