@@ -191,13 +191,16 @@ class BulkError(DynafastError):
     Attributes:
         failed: each key or item that has failed, with its error. Only that error tells whether a write may have taken
             effect. The keys are text if a typed view has made the call, and otherwise bytes.
-        tried_all: false if the call gave up after ten thousand failures, before the end of its input.
+        tried_all: false if the call ended before its input did: after ten thousand failures, or because of the error
+            that is the ``__cause__``, such as a value that cannot be encoded.
+        tried: how many keys it has tried, from the beginning of its input.
     """
 
-    def __init__(self, failed: Mapping[Any, DynafastError], *, tried_all: bool = True) -> None:
+    def __init__(self, failed: Mapping[Any, DynafastError], *, tried_all: bool = True, tried: int = 0) -> None:
         super().__init__(failed)
         self.failed: dict[Any, DynafastError] = dict(failed)
         self.tried_all = tried_all
+        self.tried = tried
 
     @property
     def worst(self) -> DynafastError:
@@ -237,7 +240,7 @@ class ExportFileError(DynafastError):
 
 
 class ConflictError(DynafastError):
-    """The key has several values, and the client was given no resolver that makes one of them.
+    """The key has values that differ, and the client was given no resolver that makes one of them.
 
     Attributes:
         values: all values of the key, the oldest first; decoded, if a typed view has read them.

@@ -39,6 +39,7 @@ from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_
 from dynafast.cli.pasting import cluster_command
 from dynafast.client.atomic import Atomic
 from dynafast.client.kinds import Space, delete_entries, under_name, under_prefix
+from dynafast.client.results import differ
 from dynafast.text.advice import Blank
 from dynafast.text.wording import key_text, size_text
 
@@ -209,7 +210,7 @@ def get(
     """Write the value of KEY to stdout, byte for byte.
 
     On a terminal, control characters are escaped, and a newline follows. If KEY is not found (exit status 1) or has
-    several values (exit status 3), nothing is written to stdout, and several values are shown on stderr, the oldest
+    values that differ (exit status 3), nothing is written to stdout, and those values are shown on stderr, the oldest
     first. With --json the result is always written to stdout.
 
     If nothing is found, stderr names the other kinds of key that have this name. --all prints every kind, as one JSON
@@ -234,7 +235,7 @@ def get(
         print_json(_atomic_object(found) if isinstance(found, AtomicValue) else _found_object(found))
     if not found:
         ctx.exit(Exit.NOT_FOUND)
-    if isinstance(found, GetResult) and len(found.versions) > 1:
+    if isinstance(found, GetResult) and differ(found.values):
         if not as_json:
             _show_versions(found, item)
         ctx.exit(Exit.SEVERAL_VERSIONS)

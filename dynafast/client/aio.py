@@ -14,8 +14,9 @@ from dynafast._ext.clock import to_seconds
 from dynafast.client.atomic.aio import AsyncAtomic
 from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
-from dynafast.client.calls.bulk import Pairs, delete_batches, each_pair, key_batches, pair_batches, raising, successes
+from dynafast.client.calls.bulk import Pairs, delete_batches, each_pair, key_batches, pair_batches, successes
 from dynafast.client.calls.scan import Segment
+from dynafast.client.calls.tally import Tally
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncSortedMap
 from dynafast.client.maps.options import ChangeOptions, Quorums, check_names
@@ -57,7 +58,7 @@ class AsyncClient(AsyncLifecycle):
         timeout: seconds in which a call answers or raises, retries included; more than 0, at most 60. Of very many
             calls at once, some wait in a queue. Their time begins when they leave it (docs/guide/client.md).
         resolver: makes one value of several, which it gets as a list, the oldest first: `dynafast.lww` or a function of
-            yours. None: several values raise `ConflictError`.
+            yours. None: values that differ raise `ConflictError`.
         ca: for ``tls://`` addresses: the file ``authority.crt`` of the cluster's CA.
         token: for ``tls://`` addresses: what gives the client its rights; ``dynafast certs token`` makes one. If tokens
             are replaced before they expire: a function that returns the present one, and takes no time.
@@ -248,8 +249,8 @@ class AsyncClient(AsyncLifecycle):
         applies only to a key without a value. To make a value permanent, call `touch` with None.
 
         Raises:
-            ConflictError: the key has several values, and the client no resolver. That can happen when nodes have lost
-                sight of each other. No resolver can merge counts: use `counter` for those.
+            ConflictError: the key has values that differ, and the client no resolver. That can happen when nodes have
+                lost sight of each other. No resolver can merge counts: use `counter` for those.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
         return await self._run(lambda call: call.update(key, function, ttl=ttl, keep_ttl=keep_ttl, **options))
@@ -296,11 +297,11 @@ class AsyncClient(AsyncLifecycle):
         Raises:
             BulkError: some keys could not be read. All others have been yielded.
         """
-        failed: dict[bytes, DynafastError] = {}
-        for batch, _ in raising(key_batches(keys), failed):
-            begin = partial(Call.get_many, keys=batch, r=r, pr=pr, timeout=timeout, sloppy=sloppy, degrade=degrade)
-            for item in successes(await self._run(begin), failed):
-                yield item
+        with Tally(key_batches(keys), writes=False) as tally:
+            for batch, _ in tally:
+                begin = partial(Call.get_many, keys=batch, r=r, pr=pr, timeout=timeout, sloppy=sloppy, degrade=degrade)
+                for item in successes(await self._run(begin), tally.failed):
+                    yield item
 
     async def put_many(
         self,
@@ -325,10 +326,10 @@ class AsyncClient(AsyncLifecycle):
         """
         options: dict[str, Any] = {"w": w, "pw": pw, "dw": dw, "timeout": timeout, "sloppy": sloppy}
         options |= {"degrade": degrade, "overwrite": overwrite, "ttl": ttl}
-        failed: dict[bytes, DynafastError] = {}
-        for batch, size in raising(pair_batches(items), failed):
-            await self._run(partial(Call.put_many, items=batch, failed=failed, **options), size=size)
-        return failed
+        with Tally(pair_batches(items), writes=True) as tally:
+            for batch, size in tally:
+                await self._run(partial(Call.put_many, items=batch, failed=tally.failed, **options), size=size)
+        return {}
 
     async def delete_many(
         self,
@@ -350,11 +351,11 @@ class AsyncClient(AsyncLifecycle):
         Raises:
             BulkError: some keys have failed. The others are deleted.
         """
-        failed: dict[bytes, DynafastError] = {}
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
-        for batch, size in raising(delete_batches(keys), failed):
-            await self._run(partial(Call.delete_many, keys=batch, failed=failed, **options), size=size)
-        return failed
+        with Tally(delete_batches(keys), writes=True) as tally:
+            for batch, size in tally:
+                await self._run(partial(Call.delete_many, keys=batch, failed=tally.failed, **options), size=size)
+        return {}
 
     async def restore_many(
         self, items: Pairs[Sequence[Version]], *, origin: bytes | None = None, replace: bool = False
@@ -374,12 +375,12 @@ class AsyncClient(AsyncLifecycle):
         Raises:
             BulkError: some keys have failed. All others have been yielded.
         """
-        failed: dict[bytes, DynafastError] = {}
         pairs = ((as_bytes(key, "a key"), versions) for key, versions in each_pair(items))
-        for batch, size in raising(batches(pairs, lambda item: [version.value for version in item[1]]), failed):
-            begin = partial(Call.restore_many, items=batch, origin=origin, replace=replace)
-            for item in successes(await self._run(begin, size=size), failed):
-                yield item
+        with Tally(batches(pairs, lambda item: [version.value for version in item[1]]), writes=True) as tally:
+            for batch, size in tally:
+                begin = partial(Call.restore_many, items=batch, origin=origin, replace=replace)
+                for item in successes(await self._run(begin, size=size), tally.failed):
+                    yield item
 
     async def apply_states(self, states: Iterable[HasState], *, timeout: float | timedelta | None = None) -> None:
         """Give keys the states that they have in a backup or in another cluster: each a `State` or a `Change`.

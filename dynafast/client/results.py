@@ -166,6 +166,11 @@ def lww[T](values: list[T]) -> T:
     return values[-1]
 
 
+def differ(siblings: Sequence[bytes]) -> bool:
+    """Whether siblings are a conflict. Those with equal bytes are none, since any of them is the key's value."""
+    return any(value != siblings[0] for value in siblings)
+
+
 @Sequence.register
 class _Fields:
     """Makes a result unpack, match and compare as a named tuple of its public fields, without building one.
@@ -278,13 +283,16 @@ class GetResult(_Fields, Found):
         """The value of the key, or None if it has none. Of several values, the resolver makes one.
 
         Raises:
-            ConflictError: the key has several values, and the client has no resolver.
+            ConflictError: the key has values that differ, and the client has no resolver.
         """
         if self._count <= 1:
             return self._sole
-        if self.resolver is None:
-            raise ConflictError(self.values)
-        return self.resolver(self.values)
+        values = self.values
+        if self.resolver is not None:
+            return self.resolver(values)
+        if differ(values):
+            raise ConflictError(values)
+        return values[-1]
 
 
 class PutResult(_Fields, Written):

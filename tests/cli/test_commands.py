@@ -278,6 +278,13 @@ def test_several_values_are_shown_in_lines_that_no_value_can_break(node: Node, r
     assert max(map(len, lines)) <= 80
 
 
+def test_equal_values_are_one_value(node: Node, run: Command) -> None:
+    for _ in range(2):
+        run("put", "k", "milk")
+    shown = run("get", "k")
+    assert (shown.status, shown.out) == (0, b"milk")
+
+
 def test_unreached_node_is_one_line_and_status_6(run: Command) -> None:
     done = run("get", "k", "--at", "127.0.0.1:1", "--timeout", "2")
     assert (done.status, done.out) == (6, b"")

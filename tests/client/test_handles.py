@@ -8,8 +8,8 @@ import time
 import anyio
 import pytest
 
-from dynafast import BadRequestError, BulkError, RefusedError, UnavailableError, WriteUncertainError
-from dynafast.client.calls import bulk
+from dynafast import BadRequestError, BulkError, NotReachedError, RefusedError, UnavailableError, WriteUncertainError
+from dynafast.client.calls import bulk, tally
 from dynafast.testing import Cluster
 from tests.client.failures import failures_of
 
@@ -84,10 +84,97 @@ def test_an_asynchronous_bulk_call_raises_too(cluster, name):
 
 
 def test_a_bulk_call_gives_up_after_too_many_failures(client, monkeypatch):
-    monkeypatch.setattr(bulk, "FAILURES_MAX", 10)
+    monkeypatch.setattr(tally, "FAILURES_MAX", 10)
     with pytest.raises(BulkError, match="507 more, and the rest was not tried") as raised:
         client.delete_many(f"{TOO_LONG}{number}" for number in range(10**9))
     assert not raised.value.tried_all
+
+
+def then_raise(rows, error):
+    yield from rows
+    raise error
+
+
+@each(ORDINARY | ATOMIC_MAPS)
+def test_a_bad_row_is_raised_only_when_all_before_it_are_written(client, name, make):
+    handle = make(client, name)
+    good = [(f"{name}/{number}", "1") for number in range(bulk.WRITES_COUNT + 2)]
+    with pytest.raises(TypeError, match="The first 514 keys of the input were written"):
+        handle.put_many([*good, (7, "1"), (name, "1")])
+    assert (bool(handle.get(good[-1][0])), bool(handle.get(name))) == (True, False)
+    with pytest.raises(OSError, match="The first 1 keys"):
+        handle.delete_many(then_raise([good[-1][0]], OSError()))
+    assert not handle.get(good[-1][0])
+
+
+@each(ORDINARY | ATOMIC_MAPS)
+def test_a_bad_row_hides_no_failure(client, name, make):
+    handle = make(client, name)
+    calls = [lambda: handle.put_many([(TOO_LONG, "1"), (name, "1"), (7, "1")])]
+    calls += [lambda: handle.delete_many([TOO_LONG, name, 7])]
+    if hasattr(handle, "get_many"):
+        calls += [lambda: list(handle.get_many([TOO_LONG, name, 7]))]
+    for call in calls:
+        with pytest.raises(BulkError) as raised:
+            call()
+        error = raised.value
+        assert (len(error.failed), error.tried, error.tried_all, type(error.__cause__)) == (1, 2, False, TypeError)
+
+
+def test_an_interruption_keeps_its_type_and_tells_the_failures(client, name):
+    rows = [(TOO_LONG, 1), *((str(number), 1) for number in range(bulk.WRITES_COUNT + 5))]
+    with pytest.raises(KeyboardInterrupt) as raised:
+        client.typed(name).put_many(then_raise(rows, KeyboardInterrupt()))
+    assert (list(raised.value.__cause__.failed), raised.value.__cause__.tried) == ([TOO_LONG], bulk.WRITES_COUNT)
+
+
+def test_a_cancellation_names_the_keys_in_flight(cluster, name):
+    async def main():
+        async with cluster.async_client() as client:
+            with pytest.raises(TimeoutError) as raised:
+                async with asyncio.timeout(0):
+                    await client.typed(name).put_many({"a": 1, "b": 2})
+        failed = raised.value.__cause__.__cause__.failed
+        assert {key: type(why) for key, why in failed.items()} == dict.fromkeys("ab", WriteUncertainError)
+
+    asyncio.run(main())
+
+
+def test_only_the_refusal_of_a_first_batch_may_say_that_nothing_was_written():
+    def refuse(number):
+        with tally.Tally([([b"a"], 1), ([b"b"], 1), ([b"c"], 1)], writes=True) as batches:
+            for index, _ in enumerate(batches):
+                if index == number:
+                    raise NotReachedError("not sent")
+
+    with pytest.raises(NotReachedError):
+        refuse(0)
+    with pytest.raises(BulkError, match="b'b', and the rest was not tried: not sent") as raised:
+        refuse(1)
+    assert raised.value.tried == 2
+
+
+@each(ORDINARY)
+def test_siblings_with_equal_bytes_are_no_conflict(client, name, make):
+    handle = make(client, name)
+    for _ in range(2):
+        handle.put(name, "1")
+    found = handle.get(name)
+    assert [found.value] * 2 == found.values
+    if hasattr(handle, "count"):
+        assert list(handle.values()) == [found.value]
+    assert handle.update(name, lambda old: old * 2).live == 1
+    assert handle.get(name).value == found.value * 2
+
+
+def test_a_resolver_gets_equal_siblings_too(cluster, name):
+    with cluster.client(resolver=b"".join) as client:
+        client.put_many([(name, "1")] * 2)
+        assert client.get(name).value == b"11"
+        assert client.typed().get(name).value == 11
+        assert client.typed(resolver=sum).get(name).value == 2
+        client.typed(resolver=sum).update(name, abs)
+        assert client.get(name).values == [b"2"]
 
 
 def test_an_unknown_outcome_speaks_for_all_failures():

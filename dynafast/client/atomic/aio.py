@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 from dynafast._ext.client.arguments import check_value
 from dynafast.client.atomic_calls import change, delete, increment, put, read, update
 from dynafast.client.calls import Call
-from dynafast.client.calls.bulk import key_batches, raising, successes
+from dynafast.client.calls.bulk import key_batches, successes
+from dynafast.client.calls.tally import Tally
 from dynafast.client.maps.aio import AsyncAtomicSortedMap
 from dynafast.client.paging import async_entries
 from dynafast.client.results import AtomicValue
 from dynafast.client.transports import AsyncTransport
-from dynafast.errors import DynafastError
 
 if TYPE_CHECKING:
     from dynafast.client.locks.aio import AsyncLock
@@ -55,11 +55,11 @@ class AsyncAtomic:
 
         Each read is linearizable, but together they are not a snapshot.
         """
-        failed: dict[bytes, DynafastError] = {}
-        for batch, _ in raising(key_batches(keys), failed):
-            begin = partial(Call.get_many_atomic, keys=batch, timeout=timeout)
-            for entry in successes(await self._run(begin), failed):
-                yield entry
+        with Tally(key_batches(keys), writes=False) as tally:
+            for batch, _ in tally:
+                begin = partial(Call.get_many_atomic, keys=batch, timeout=timeout)
+                for entry in successes(await self._run(begin), tally.failed):
+                    yield entry
 
     async def put(
         self,

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from itertools import islice, repeat
+from itertools import repeat
 from operator import itemgetter, length_hint
 from typing import Any
 
@@ -10,9 +10,8 @@ from dynafast._ext.client.arguments import as_bytes, as_pair
 from dynafast.client.calls.base import BATCH_COUNT, TOGETHER_SIZE, WRITES_COUNT, BaseCalls, Step
 from dynafast.client.calls.misses import may_delete_unread
 from dynafast.client.results import GetResult, PutResult, lww
-from dynafast.errors import BulkError, DynafastError
+from dynafast.errors import DynafastError
 
-FAILURES_MAX = 10_000  # after which a bulk call begins no further batch
 # Each key of a bulk write counts as so many bytes in the client's `Limiter`, which thus admits 32,768 keys at a time.
 WRITE_SIZE = 512
 
@@ -100,17 +99,23 @@ def batches[T](
     """Yield *items* in lists that are small enough for one call, so that input of any length takes little memory.
 
     *values_of* returns the values of an item; None: items have none. With each list comes the size of all its values.
+    If *items* raises an error, all items before it are yielded first.
     """
     batch: list[T] = []
     size = 0
-    for item in items:
-        batch.append(item)
-        if values_of is not None:
-            for value in values_of(item):
-                size += length_hint(value)  # not `len`: the call names a value of a wrong type
-        if len(batch) == count or size >= TOGETHER_SIZE:
+    try:
+        for item in items:
+            if values_of is not None:
+                for value in values_of(item):
+                    size += length_hint(value)  # not `len`: the call names a value of a wrong type
+            batch.append(item)
+            if len(batch) == count or size >= TOGETHER_SIZE:
+                yield batch, size
+                batch, size = [], 0
+    except Exception:
+        if batch:
             yield batch, size
-            batch, size = [], 0
+        raise
     if batch:
         yield batch, size
 
@@ -131,9 +136,7 @@ def key_batches(
     keys: Iterable[bytes | str], what: str = "a key", count: int = BATCH_COUNT
 ) -> Iterator[tuple[list[bytes], int]]:
     """Divide keys as `batches` does, and encode text. *what* names a key in errors."""
-    encoded = map(as_bytes, each_key(keys), repeat(what))
-    while batch := list(islice(encoded, count)):
-        yield batch, 0
+    return batches(map(as_bytes, each_key(keys), repeat(what)), None, count)
 
 
 def delete_batches(keys: Iterable[bytes | str], what: str = "a key") -> Iterator[tuple[list[bytes], int]]:
@@ -146,16 +149,6 @@ def pair_batches(pairs: Pairs[bytes | str], what: str = "a key") -> Iterator[tup
     encoded = map(as_pair, each_pair(pairs), repeat(what))
     for batch, size in batches(encoded, itemgetter(slice(1, None)), WRITES_COUNT):
         yield batch, max(size, len(batch) * WRITE_SIZE)
-
-
-def raising[T](batches: Iterable[T], failed: Mapping[bytes, DynafastError]) -> Iterator[T]:
-    """Yield the batches of a bulk call, whose loop fills *failed*. Then raise `BulkError` if a key has failed."""
-    for batch in batches:
-        if len(failed) >= FAILURES_MAX:
-            raise BulkError(failed, tried_all=False)
-        yield batch
-    if failed:
-        raise BulkError(failed)
 
 
 def successes[T](

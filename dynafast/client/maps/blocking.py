@@ -9,8 +9,9 @@ from typing import Any, Unpack, overload
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast.client import atomic_calls
 from dynafast.client.calls import Call
-from dynafast.client.calls.bulk import Pairs, delete_batches, pair_batches, raising
+from dynafast.client.calls.bulk import Pairs, delete_batches, pair_batches
 from dynafast.client.calls.items import PAGE_WRITE_SIZE, Items, RangeReader
+from dynafast.client.calls.tally import Tally
 from dynafast.client.maps.operators import Operators
 from dynafast.client.maps.options import (
     AtomicPutOptions,
@@ -119,11 +120,11 @@ class BaseMap[Found: (GetResult, AtomicValue)](Operators[bytes, bytes, bytes | s
         check_names("put_many()", options, MapPutOptions)
         options.setdefault("overwrite", self._overwrite)
         options["ttl"] = self._or_default(options.get("ttl"))
-        failed: dict[bytes, DynafastError] = {}
-        for batch, size in raising(pair_batches(pairs, "the name of an item"), failed):
-            begin = partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options)
-            self._run(begin, size=size)
-        return failed
+        with Tally(pair_batches(pairs, "the name of an item"), writes=True) as tally:
+            for batch, size in tally:
+                begin = partial(Call.put_items, items=self._items, pairs=batch, failed=tally.failed, **options)
+                self._run(begin, size=size)
+        return {}
 
     def delete_many(
         self, names: Iterable[bytes | str], **options: Unpack[MapDeleteOptions]
@@ -131,11 +132,11 @@ class BaseMap[Found: (GetResult, AtomicValue)](Operators[bytes, bytes, bytes | s
         """Delete many items, each as `delete` does. Raise `BulkError` if any fails, after trying all."""
         check_names("delete_many()", options, MapDeleteOptions)
         options.setdefault("overwrite", self._overwrite)
-        failed: dict[bytes, DynafastError] = {}
-        for batch, size in raising(delete_batches(names, "the name of an item"), failed):
-            begin = partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options)
-            self._run(begin, size=size)
-        return failed
+        with Tally(delete_batches(names, "the name of an item"), writes=True) as tally:
+            for batch, size in tally:
+                begin = partial(Call.delete_items, items=self._items, names=batch, failed=tally.failed, **options)
+                self._run(begin, size=size)
+        return {}
 
     def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
         """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from dynafast.client.calls.bulk import each_key
 from dynafast.client.feed import Change
-from dynafast.client.results import AtomicValue, GetResult, Resolver, lww, short_value, short_values
+from dynafast.client.results import AtomicValue, GetResult, Resolver, differ, lww, short_value, short_values
 from dynafast.client.typed.formats import Format
 from dynafast.errors import BulkError, ConflictError, DecodeError
 
@@ -64,14 +64,16 @@ class Coder[T]:
 
     @contextmanager
     def showing_failures(self) -> Iterator[None]:
-        """Let a `BulkError` that ends the block name the view's keys."""
+        """Let a `BulkError` that ends the block, or is the cause of an interruption, name the view's keys."""
         try:
             yield
-        except BulkError as error:
-            # The iterable of the call may have raised the error, and be another view's.
-            error.failed = {
-                self.shown(key) if isinstance(key, bytes) else key: why for key, why in error.failed.items()
-            }
+        except BaseException as raised:
+            error = raised if isinstance(raised, BulkError) else raised.__cause__
+            if isinstance(error, BulkError):
+                # The iterable of the call may have raised the error, and be another view's.
+                error.failed = {
+                    self.shown(key) if isinstance(key, bytes) else key: why for key, why in error.failed.items()
+                }
             raise
 
     # ---- values
@@ -105,7 +107,11 @@ class Coder[T]:
             return self.decode(key, siblings[0])
         if self.read_resolver is not None:
             return self.decode(key, self.read_resolver(siblings))
-        return self._merge(key, [self.decode(key, data) for data in siblings])
+        return self._merge(key, [self.decode(key, data) for data in self._to_merge(siblings)])
+
+    def _to_merge(self, siblings: list[bytes]) -> list[bytes]:
+        """Return the siblings that count. A resolver gets all of them, even equal ones, since it may add them up."""
+        return siblings if self._resolver is not None or differ(siblings) else siblings[-1:]
 
     def _merge(self, key: bytes, values: list[T]) -> T:
         if len(values) == 1:
@@ -116,7 +122,8 @@ class Coder[T]:
 
     def update_resolver(self, key: bytes) -> Resolver:
         """Return the resolver for a call that reads *key* and writes it back."""
-        return self.read_resolver or (lambda siblings: self._rewrite(key, siblings, partial(self._merge, key)))
+        merge = partial(self._merge, key)
+        return self.read_resolver or (lambda siblings: self._rewrite(key, self._to_merge(siblings), merge))
 
     def update_function(self, key: bytes, function: Callable[[T | None], T]) -> Callable[[bytes | None], bytes]:
         """Return the function of an update of *key*, for stored values."""
@@ -177,7 +184,7 @@ class TypedResult[T]:
 
         Raises:
             DecodeError: the value, or a sibling that the resolver needs, does not decode.
-            ConflictError: the key has siblings, and neither the view nor the client has a resolver.
+            ConflictError: the key has siblings that differ, and neither the view nor the client has a resolver.
         """
         return self._coder.resolve(self._key, self.raw.values) if self.raw.found else None
 
