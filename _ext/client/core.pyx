@@ -792,7 +792,7 @@ cdef uint64_t _lead(Core core, Link link) except? 0:
     """
     cdef double lag_s = link.shortest_s
     cdef Link other
-    if lag_s < 0.001 or not link.takes_leads:
+    if lag_s < 0.001:
         return 0
     for other in core.links.values():
         if other.state == OPEN:

@@ -42,6 +42,7 @@ class Link:
     pinged_at: float
     silent: bool
     time: int
+    revision: int
     full: bool
     progress: Callable[[], tuple[int, int]] | None
     @property

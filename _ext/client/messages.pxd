@@ -34,7 +34,7 @@ cdef class Request:
     cdef type result
     cdef object resolver
     cdef bint once(self) noexcept
-    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time, bint is_current) except -1
+    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time) except -1
 
 
 cdef class Response:

@@ -76,7 +76,7 @@ cdef class Request:
         """Whether nodes recognise a copy of this request, so that it takes effect once: it has a write id."""
         return self.op == PUT or self.op == CHANGE
 
-    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time, bint is_current) except -1:
+    cdef int encode(self, Buffer out, uint64_t number, uint64_t left_ms, uint64_t time) except -1:
         """Append the frame of this request.
 
         Args:
@@ -84,15 +84,12 @@ cdef class Request:
             number: the request id.
             left_ms: the time left for the request, in 1..60000 milliseconds.
             time: the present hybrid time, as far as the client knows it.
-            is_current: whether the node knows the options that release 0.5.0 lacks.
         """
-        cdef bint has_until = is_current and self.op == CHANGE and self.timed and time != 0 and self.fields[3] is not None
-        cdef bint settles = is_current and self.settles
+        cdef bint has_until = self.op == CHANGE and self.timed and time != 0 and self.fields[3] is not None
+        cdef bint settles = self.settles
         cdef Py_ssize_t start = open_frame(out)
         cdef dict options = self.options
         cdef bytes whole
-        if not is_current and options and ("rows" in options or "ahead" in options):
-            options = {name: value for name, value in options.items() if name not in ("rows", "ahead")}
         put_head(out, ARRAY, 2 + len(self.fields) + (self.options is not None))
         put_uint(out, self.op)
         put_uint(out, number)

@@ -54,8 +54,8 @@ cdef class Change:
     cdef bint _read_argument(self, Cursor *c) except -1
     cdef bint _read_options(self, Cursor *c) noexcept
     cdef bint _read_option(self, Cursor *c) noexcept
-    cdef int write(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1
-    cdef int write_options(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1
+    cdef int write(self, Buffer out, uint64_t timeout_ms) except -1
+    cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1
 
 
 cdef inline bint is_tried(Change change) noexcept:

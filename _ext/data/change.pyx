@@ -214,23 +214,20 @@ cdef class Change:
             return not self.bound or read_uint(c, &self.version)
         return False
 
-    cdef int write(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1:
-        """Append what `read` reads, with *timeout_ms* as the time that is left.
-
-        Unless the receiver *is_current*, it gets only the options that release 0.5.0 knows.
-        """
+    cdef int write(self, Buffer out, uint64_t timeout_ms) except -1:
+        """Append what `read` reads, with *timeout_ms* as the time that is left."""
         put_text(out, _ACTIONS[self.action], strlen(_ACTIONS[self.action]))
         encode_item(out, None if self.argument is True else self.argument, 0)
         if self.name:
             put_bytes(out, self.id, sizeof(self.id))
         else:
             put_byte(out, CBOR_NULL)
-        return self.write_options(out, timeout_ms, is_current)
+        return self.write_options(out, timeout_ms)
 
-    cdef int write_options(self, Buffer out, uint64_t timeout_ms, bint is_current) except -1:
+    cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1:
         cdef bint collection = self.argument is True, repeat = self.unanswered != 0
-        cdef bint until = is_current and self.until != 0
-        cdef bint settles = is_current and self.settles
+        cdef bint until = self.until != 0
+        cdef bint settles = self.settles
         cdef int flags = repeat + collection + self.keep_ttl + until + settles
         put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.bound + flags)
         if until:

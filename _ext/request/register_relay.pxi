@@ -110,7 +110,6 @@ cdef class ChangeRelay(Forward):
     cdef bint is_applied            # the key's state lists the change, but only another node knows its replies
     cdef bint is_unknown            # a copy that is not awaited any more may have taken effect
     cdef bint is_moving             # in this round, a seat of the key was in transit
-    cdef bint has_asked_old_node    # a node of release 0.5.0 has had a copy
     cdef int64_t void_ns            # when all copies that were sent are too old to be applied
     cdef int64_t lost_until_ns      # the same for the copies whose connection has ended
     cdef int64_t rest_until_ns      # when the next round begins; 0: a round is in progress
@@ -199,7 +198,6 @@ cdef class ChangeRelay(Forward):
             self.stamp()
         if change.name and not change.unanswered:
             self.first_attempt = peer
-        self.has_asked_old_node |= not peer.is_current
         self.awaited.append(peer)
         return Forward.send(self, peer, left_ms)
 
@@ -221,8 +219,8 @@ cdef class ChangeRelay(Forward):
         put_uint(out, self.rid)
         put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
         if for_update:
-            return self.change.write_options(out, <uint64_t>left_ms, self.asked.is_current)
-        return self.change.write(out, <uint64_t>left_ms, self.asked.is_current)
+            return self.change.write_options(out, <uint64_t>left_ms)
+        return self.change.write(out, <uint64_t>left_ms)
 
     cdef int lead(self) except -1:
         """Take this node's own turn. A `LocalAttempt` responds if it succeeds, and otherwise reports to this relay."""
@@ -317,7 +315,7 @@ cdef class ChangeRelay(Forward):
         replies = (self.change.replies or {}).get((time, mark))
         if replies is not None:
             reached("follower-finds-replies")
-        elif not (self.has_asked_old_node or self.change.unanswered & CALLER):
+        elif not self.change.unanswered & CALLER:
             replies = unpack_replies(mark)
         if replies is not None:
             self.result = [replies, version, expiry, self.table.clock.now()]

@@ -110,7 +110,7 @@ class Roster:
             "format": _FORMAT,
             "name": self.name,
             "host": self.host,
-            # Apart, because release 0.5.0 refuses a member with a field that it does not know, and reads them here.
+            # Release 0.6.0 reads them only here.
             "redis": {index: member.pop("redis") for index, member in members.items()},
             "members": members,
         }

@@ -164,8 +164,6 @@ class Op(IntEnum):
     GC_PROMISE = 84, "keys round ballot states", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_ACCEPT = 85, "keys round records", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_VERIFY = 86, "keys digests view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
-    # No node sends this. But unless all members list it, a node of 0.5.0 collects its garbage key by key.
-    GC_FENCE = 87
     GC_REAP = 89, "keys digests slot", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_BARRIER = 140, "round view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_PASSED = 141, "round view reports watermark_ms", Role.PEER, Level.ADMIN, Scope.ALL_KEYS

@@ -90,7 +90,7 @@ class ClusterRole(NamedTuple):
     @classmethod
     def from_wire(cls, fields: object) -> Self:
         """Return the role in a map of ``_asdict``. Unknown fields are ignored. Raises PeerProtocolError."""
-        # A role that release 0.5.0 has stored or passed on has no losses.
+        # A role that release 0.5.0 has stored has no losses.
         given: dict[str, Any] = {"losses": 0, "own_losses": 0} | fields if isinstance(fields, dict) else {}
         if all(_is_like(given.get(name), one) for name, one in cls()._asdict().items()):
             role = cls(*(given[name] for name in cls._fields))

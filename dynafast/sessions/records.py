@@ -11,7 +11,6 @@ from dynafast._ext.client.exchange import Batch, Exchange
 from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import to_ms
 from dynafast.client.calls import Call, Step
-from dynafast.client.calls.keys import can_touch
 from dynafast.client.calls.misses import Miss, miss_in
 from dynafast.client.results import GetResult, PutResult
 from dynafast.errors import RefusedError, RequestError, UnavailableError, WriteUncertainError
@@ -146,7 +145,7 @@ def _resolved(reads: list[GetResult]) -> Record:
     siblings = [(decode(version.value), to_ms(version.end)) for found in reads for version in found.versions]
     value = winner([sibling for sibling, _ in siblings])
     expires_ms = max(end_ms for sibling, end_ms in siblings if same_change(sibling, value))
-    is_alone = len(reads[0].versions) == 1 and can_touch(reads[0]) and all(sibling == value for sibling, _ in siblings)
+    is_alone = len(reads[0].versions) == 1 and all(sibling == value for sibling, _ in siblings)
     return Record(value, reads[0].context, expires_ms, reads[0].value if is_alone else None)
 
 

@@ -41,11 +41,6 @@ def test_an_addition_that_stalls_ends_and_names_what_it_waits_for(node, run, mon
     assert [item[4] for item in node.requests(Op.ADD_REGION)].count(False) == 1
 
 
-def test_nodes_of_the_last_release_cannot_add_a_region(node, run):
-    node.rule = lambda item: Fail("unknown-op") if item[0] == Op.ADD_REGION else None
-    assert "upgrade all of them first" in run("regions", "add", "us", "--first", "eu").err
-
-
 def test_a_failover_removes_each_worker_of_a_host_and_its_wait_has_a_bound(node, run, monkeypatch):
     monkeypatch.setattr("dynafast.copies.failover.STALL_S", 0)
     node.statuses = [lost_primary()]

@@ -114,7 +114,7 @@ class Node:
         self.rule: Rule = lambda _: None
         self.hello_error: tuple[str, str] | None = None
         self.greets = True
-        self.hello: dict[str, Any] = {"formats": 5, "stage": 7}  # more fields of its HELLO
+        self.hello: dict[str, Any] = {"revision": 1}  # more fields of its HELLO
         self.forwarded = False
         self.dead: set[str] = set()  # peers that it does not reach
         self.seen: list[list[Any]] = []  # requests, in order of arrival

@@ -231,7 +231,7 @@ def test_options_are_sent_as_given_and_only_then() -> None:
     context = world.get().context
     world.run(lambda call: call.delete(b"k", context=context, pw=1))
     options = [item[-1] for node in world.nodes.values() for item in node.seen if item[0] in (GET, PUT)]
-    assert [{name: o[name] for name in o if name not in ("time", "timeout")} for o in options] == [
+    assert [{name: o[name] for name in o if name not in ("time", "timeout", "rank")} for o in options] == [
         {"r": 3, "pr": 2, "sloppy": False},
         {"w": 3, "pw": 2, "dw": 1, "sloppy": True},
         {},

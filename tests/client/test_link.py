@@ -13,7 +13,7 @@ from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError, Re
 from dynafast.protocol import Op
 from tests.client.fake import CLUSTER, ERROR, OK, pack
 
-HELLO_ANSWER = pack([0, 0, {"version": 1, "role": "node", "cluster": CLUSTER, "node": bytes(8), "name": "n"}])
+HELLO_ANSWER = pack([0, 0, {"version": 1, "role": "node", "cluster": CLUSTER, "node": bytes(8), "revision": 1}])
 PING = Request(Op.PING)
 
 
@@ -55,6 +55,18 @@ def test_node_of_another_cluster_is_refused() -> None:
     link.connected(0.0)
     with pytest.raises(RefusedError, match="another cluster"):
         link.receive(HELLO_ANSWER, 0.0)
+
+
+def test_a_link_knows_the_revision_of_its_node_and_refuses_one_without():
+    def greeted(**fields):
+        link = Link("n:1", cluster=None, now=0.0)
+        link.connected(0.0)
+        link.receive(pack([0, 0, {"version": 1, "role": "node", "cluster": CLUSTER, **fields}]), 0.0)
+        return link
+
+    assert [greeted(revision=number).revision for number in (1, 7)] == [1, 7]
+    with pytest.raises(RefusedError, match=r"n:1 runs a release before 0\.6\.0: upgrade the nodes"):
+        greeted()
 
 
 def test_answers_find_their_tickets_in_any_order() -> None:

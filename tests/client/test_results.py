@@ -24,7 +24,7 @@ def answer(op: int, fields: list[object], result: type, *, encode=pack) -> GetRe
     link = Link("n:1", cluster=None, now=0.0)
     link.connected(0.0)
     link.output(0.0, 0)
-    link.receive(pack([0, 0, {"version": 1, "role": "node", "cluster": CLUSTER}]), 0.0)
+    link.receive(pack([0, 0, {"version": 1, "role": "node", "cluster": CLUSTER, "revision": 1}]), 0.0)
     ticket = link.send(Request(op, (b"k",), {}, timed=True, result=result, resolver=lww), 5.0, None)
     link.output(0.0, 0)
     link.receive(encode([FOUND if op == Op.GET else WRITTEN, ticket.number, *fields]), 0.0)

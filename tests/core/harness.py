@@ -34,6 +34,7 @@ from dynafast.storage.memory import MemoryStore
 MS = 1_000_000
 EPOCH_MS = 1_700_000_000_000
 STEP_NS = 5 * MS  # how long a sync or a read of the disk takes
+CAN_TOUCH = 8  # a flag in the receipt of a get (docs/reference/protocol.md)
 
 _place = cache(placement.place)
 

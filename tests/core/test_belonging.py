@@ -159,17 +159,3 @@ def test_writes_cause_a_milestone_in_each_period_and_an_idle_cluster_makes_none(
     for member in cluster.members:
         cluster.crash(member)
         assert sorted(entry.version for entry in identity.load_entries(member.store)) == sorted(after)
-
-
-def test_beside_the_last_release_a_node_makes_no_milestone_and_hashes_those_that_it_has():
-    cluster = Cluster(2, replicas=2)
-    state = cluster.members[0].node.cluster
-    view = view_hash(state)
-    put(cluster.client(0), b"before", b"value")
-    run_ms(cluster, 1_000)
-    state.linked_peers()[0].is_current = False
-    version = state.own.version
-    put(cluster.client(0), b"after", b"value")
-    run_ms(cluster, 2 * PERIOD_MS)
-    assert state.own.version == version
-    assert view_hash(state) != view

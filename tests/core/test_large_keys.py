@@ -183,7 +183,7 @@ def test_a_new_node_streams_a_large_key_in_short_steps_and_cuts_it_into_the_same
     assert cost.step < STEP_MAX, cost
 
 
-def test_a_scan_lists_items_only_on_request_and_refuses_an_old_export() -> None:
+def test_a_scan_lists_items_only_on_request() -> None:
     client = Cluster(3).client(0)
     put(client, b"cart", b"value")
     assert len(scanned(client, atomic=True, values=True)) == 1
@@ -199,5 +199,4 @@ def test_a_scan_lists_items_only_on_request_and_refuses_an_old_export() -> None:
     exported = scanned(client, prefix=b"c", atomic=True, values=True, items=True)
     assert sorted(key for key, _, _ in exported) == sorted([b"cart", *items, ATOMIC_PREFIX + items[0]])
     assert len(scanned(client, atomic=True, values=True, items=False)) == 1
-    with pytest.raises(AssertionError, match="the cluster has items"):
-        scanned(client, atomic=True, values=True)
+    assert len(scanned(client, atomic=True, values=True)) == 1

@@ -297,20 +297,15 @@ def test_an_atomic_tombstone_from_a_clock_that_is_ahead_does_not_fill_a_page() -
 
 
 @both_kinds
-@pytest.mark.parametrize("is_current", [True, False], ids=["current", "0.5.0"])
-def test_short_rows_tell_what_whole_ones_do_and_no_older_replica_is_asked_for_them(
-    *, atomic: bool, is_current: bool
-) -> None:
+def test_short_rows_tell_what_whole_ones_do(*, atomic: bool) -> None:
     cluster = Cluster(4)
     for name in NAMES:
         write(cluster.client(0), b"k", name, atomic=atomic)
     relay = next(member for member in cluster.members if member not in holders(cluster, item_key(b"k", b"")))
-    for peer in relay.node.cluster.peers.values():
-        peer.is_current = is_current
     pipe = cluster.client(cluster.members.index(relay))
     options = {"atomic": atomic, "limit": 4, "start": b"a"}
     whole, cursor = pipe.ask(Op.RANGE, b"k", options)[2][:2]
     short = {"count": 4, "contexts": [[row[0], 1, None if atomic else row[2]] for row in whole]}
     for form, rows in short.items():
-        assert pipe.ask(Op.RANGE, b"k", options | {"rows": form})[2][:2] == [rows if is_current else whole, cursor]
+        assert pipe.ask(Op.RANGE, b"k", options | {"rows": form})[2][:2] == [rows, cursor]
     assert code(pipe.ask(Op.RANGE, b"k", options | {"rows": "values"})) == "bad-request"

@@ -55,14 +55,6 @@ def test_a_replica_among_several_says_nothing() -> None:
     assert empty(Cluster(3).client(0), KEYS) == []
 
 
-def test_no_node_of_the_last_release_is_asked() -> None:
-    cluster = Cluster(2, replicas=1, r=1, w=1)
-    [relay] = [member for member in cluster.members if member not in holders(cluster, item_key(b"k", b""))]
-    for peer in relay.node.cluster.peers.values():
-        peer.is_current = False
-    assert empty(cluster.client(cluster.members.index(relay)), KEYS) == []
-
-
 @pytest.mark.parametrize(
     ("ahead", "options", "error"),
     [

@@ -103,12 +103,9 @@ def test_what_cannot_be_added_is_refused(replicas, name, first, problem):
     assert regions(cluster) == {()}
 
 
-def test_every_member_must_be_up_and_run_this_release():
+def test_every_member_must_be_up():
     cluster = Cluster(3, partitions=4)
-    first, second, _ = cluster.members
-    first.node.cluster.peers[second.node.cluster.own.id].is_current = False
-    assert ask(cluster, 0, Op.ADD_REGION, "us", "eu", False)[2] == "version-mismatch"
-    cluster.crash(second)
+    cluster.crash(cluster.members[1])
     assert ask(cluster, 0, Op.ADD_REGION, "us", "eu", False)[2] == "unreachable"
     assert regions(cluster) == {()}
 

@@ -9,11 +9,10 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import distinct_seats
-from dynafast.client.calls.keys import CAN_TOUCH
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, object_key
-from tests.core.harness import MS, Cluster, Member, Pipe, framed
+from tests.core.harness import CAN_TOUCH, MS, Cluster, Member, Pipe, framed
 from tests.core.requests import (
     CODE,
     CONTEXT,

@@ -4,9 +4,8 @@ from itertools import product
 
 import pytest
 
-from dynafast.client.calls.keys import CAN_TOUCH
 from dynafast.protocol import Op
-from tests.core.harness import Cluster
+from tests.core.harness import CAN_TOUCH, Cluster
 from tests.core.redis import RedisPipe, ask
 from tests.core.requests import pipe
 from tests.core.stories import holders, run_ms
@@ -111,15 +110,9 @@ def test_a_touch_extends_each_sibling():
 
 
 @pytest.mark.parametrize("options", [{}, {"newest": True}, {"newest": True, "r": 1}])
-def test_a_get_allows_a_touch_of_siblings_unless_a_peer_runs_the_last_release(options):
+def test_a_get_allows_a_touch_of_siblings(options):
     cluster, _ = cluster_with_siblings()
-
-    def allows_touch():
-        return bool(cluster.client(0).ask(Op.GET, b"k", options)[4][5] & CAN_TOUCH)
-
-    assert allows_touch()
-    cluster.members[0].node.cluster.peers[cluster.members[1].node.cluster.own.id].is_current = False
-    assert not allows_touch()
+    assert cluster.client(0).ask(Op.GET, b"k", options)[4][5] & CAN_TOUCH
 
 
 @pytest.mark.parametrize("node", range(4))  # one of them relays

@@ -4,9 +4,8 @@ from collections import Counter
 
 import pytest
 
-from dynafast.client.calls.keys import CAN_TOUCH
 from dynafast.protocol import Op
-from tests.core.harness import MS, Cluster
+from tests.core.harness import CAN_TOUCH, MS, Cluster
 from tests.core.requests import RECEIPT, values
 from tests.core.stories import held, okey, put, record, run_ms
 

@@ -67,10 +67,9 @@ def test_a_seed_that_refuses_for_a_reason_of_its_own_is_not_the_last_to_be_asked
     assert enter(refuses(code), LETS_IN).identity.facts == FACTS
 
 
-@pytest.mark.parametrize(("told", "remedy"), [({"ops": [0]}, "to 0.5.0 first"), ({"stage": 5}, "dynafast upgrade")])
-def test_a_seed_of_an_earlier_release_or_format_is_sent_no_join(told, remedy):
-    with pytest.raises(RefusedError, match=f"node seed runs .*{remedy}"):
-        enter([int(Op.HELLO), 0, HELLO | told], LETS_IN)
+def test_a_seed_of_an_earlier_release_is_sent_no_join():
+    with pytest.raises(RefusedError, match=r"node seed runs .*to 0\.6\.0 first"):
+        enter([int(Op.HELLO), 0, HELLO | {"revision": None}], LETS_IN)
 
 
 @pytest.mark.parametrize("flags", [{}, {"host": "new"}, {"workers": "2"}, {"workers": "2", "host": "new"}])

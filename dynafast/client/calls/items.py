@@ -11,7 +11,6 @@ from dynafast._ext.keys import item_key
 from dynafast.client.calls.atomic import atomic_value, fence_option
 from dynafast.client.calls.base import WRITES_COUNT, Step
 from dynafast.client.calls.bulk import WRITE_SIZE, BulkCalls, key_batches, note_failures
-from dynafast.client.calls.keys import can_touch
 from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
@@ -109,23 +108,20 @@ class ItemCalls(BulkCalls, ScanCalls):
     ) -> Generator[Step, Any, tuple[int, bytes | None]]:
         """Return how many items `range_page` would, and its cursor."""
         page = yield from self._range(items, cursor, "count", **bounds)
-        return len(page.rows) if isinstance(page.rows, list) else page.rows, page.cursor
+        return page.rows, page.cursor
 
     def _contexts_page(
         self, items: Items, cursor: bytes | None, **bounds: Any
-    ) -> Generator[Step, Any, Page[tuple[bytes, bytes | None, bool]]]:
-        """Read the names of the next items to change. Each has its context, and whether it surely has only one value.
+    ) -> Generator[Step, Any, Page[tuple[bytes, bytes | None]]]:
+        """Read the names of the next items to change, each with its context.
 
         The writes that follow carry these contexts. If a node chose the items instead, a copy of its request that
         arrives late, as at a frozen node, would delete what was written after the call had returned.
         """
         page = yield from self._range(items, cursor, "contexts", limit=WRITES_COUNT, **bounds)
         try:
-            if items.atomic:
-                return Page([(row[0], None, True) for row in page.rows], page.cursor)
-            # A node of release 0.5.0 sends the versions in the place of their number.
-            return Page([(name, context, values == 1) for name, values, context in page.rows], page.cursor)
-        except TypeError, ValueError, LookupError:
+            return Page([(name, context) for name, _, context in page.rows], page.cursor)
+        except TypeError, ValueError:
             raise PeerProtocolError("a row of RANGE must be [name, values, context]") from None
 
     def _range(
@@ -295,13 +291,12 @@ class ItemCalls(BulkCalls, ScanCalls):
             if overwrite:
                 options["overwrite"] = True
         try:
-            found, cursor = yield from self._contexts_page(
+            removals, cursor = yield from self._contexts_page(
                 items, cursor, start=start, stop=stop, prefix=prefix, timeout=timeout, **reads
             )
         except UnavailableError as error:
             error.advice = without_degrade(error.advice)
             raise
-        removals = [(item, context) for item, context, _ in found]
         _raise_first((yield from self._remove(items, removals, options, timeout)))
         return Page([item for item, _ in removals], cursor)
 
@@ -319,11 +314,10 @@ class ItemCalls(BulkCalls, ScanCalls):
         options["ttl"] = ttl_ms(ttl)
         self._check_may_write()
         listed, cursor = yield from self._contexts_page(items, cursor, timeout=timeout, **reads)
-        names = {items.head + item: item for item, _, _ in listed}
+        names = {items.head + item: item for item, _ in listed}
         if not items.atomic:
-            known = {key: context for key, (_, context, is_single) in zip(names, listed, strict=True) if is_single}
-            others = yield from self._touch_contexts([key for key in names if key not in known], reads, timeout)
-            touched = yield from self._touch_all(known | others, options, timeout)
+            contexts = {items.head + item: context for item, context in listed}
+            touched = yield from self._touch_all(contexts, options, timeout)
             return Page([(item, key in touched) for key, item in names.items()], cursor)
         self._renew_limit(timeout)
         changed: list[Any] = yield from self._together(
@@ -332,15 +326,6 @@ class ItemCalls(BulkCalls, ScanCalls):
         _raise_first(changed)
         outcomes = zip(names.values(), changed, strict=True)
         return Page([(item, True) for item, done in outcomes if self._changed_to(done)[0]], cursor)
-
-    def _touch_contexts(
-        self, keys: list[bytes], reads: dict[str, object], timeout: float | timedelta | None
-    ) -> Generator[Step, Any, dict[bytes, bytes | None]]:
-        """Return the contexts of those keys that nodes can touch. Only a get tells whether they can touch siblings."""
-        read = yield from self._get_all(keys, reads, timeout)
-        _raise_first(read)
-        outcomes = zip(keys, read, strict=True)
-        return {key: found.context for key, found in outcomes if isinstance(found, GetResult) and can_touch(found)}
 
     def _touch_all(
         self, contexts: dict[bytes, bytes | None], options: dict[str, object], timeout: float | timedelta | None

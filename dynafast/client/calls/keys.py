@@ -12,7 +12,6 @@ from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import OverloadedError, RefusedError, UnavailableError
 
 CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
-CAN_TOUCH = 8  # a flag in the receipt of a get (docs/reference/protocol.md)
 
 
 class KeyCalls(BaseCalls):
@@ -141,13 +140,12 @@ class KeyCalls(BaseCalls):
                 if function is None and not found.found:
                     self._check_may_write()
                     return None
-                options.pop("touch", None)
-                if function is None and can_touch(found):
+                if function is None:
                     options["touch"] = True
                     new: object = touched_value(found)
                 else:
                     value = yield from asked(_resolved, found)
-                    new = value if function is None else (yield from asked(function, value))
+                    new = yield from asked(function, value)
                 if not isinstance(new, (bytes, str)):
                     raise TypeError(f"the update function must return bytes or str, not {type(new).__name__}")
                 options.pop("ttl", None)
@@ -163,11 +161,6 @@ class KeyCalls(BaseCalls):
                     yield Wait(self.after(pause_s), None)
         finally:
             self._core.end_turn(key, turn)
-
-
-def can_touch(found: GetResult) -> bool:
-    """Whether nodes can change the expiry of all that was read. Those of release 0.5.0 cannot do that for siblings."""
-    return bool(found._flags() & CAN_TOUCH)
 
 
 def touched_value(found: GetResult) -> bytes:

@@ -52,13 +52,7 @@ class MemberCalls(ScanCalls):
         _check_flag("dry_run", dry_run)
         if not isinstance(name, str) or not isinstance(first, str | None):
             raise TypeError("the name of a region must be a string")
-        try:
-            return (yield from self._done(None, Request(Op.ADD_REGION, (name, first, dry_run)), effect=not dry_run))
-        except RefusedError as error:
-            if error.code != "unknown-op":
-                raise
-            message = "the nodes run release 0.5.0, which cannot add a region: upgrade all of them first"
-            raise RefusedError(message, code="version-mismatch") from None
+        return (yield from self._done(None, Request(Op.ADD_REGION, (name, first, dry_run)), effect=not dry_run))
 
     def _change_named(self, op: Op, name: str, *fields: object) -> _Change:
         """Change the node *name*. If the name means no node, not even a former one, change the host of that name."""

@@ -14,9 +14,7 @@ class UpgradeCheck(RequestHandler):
         return messages.Upgrade.served_by(self._handle)
 
     def _handle(self, connection: Connection, id: int, request: messages.Upgrade) -> None:
-        # Release 0.5.0 asks for the steps of its switch to format 5, and each of them is done already.
-        if request.for_all:
-            self._check_members()
+        self._check_members()
         request.reply(connection, id, {"stage": "enabled_5"})
 
     def _check_members(self) -> None:

@@ -1,6 +1,6 @@
 """Which releases a node serves with, and how it tells them apart by their HELLO.
 
-A node serves with release 0.5.0 and later ones. Whatever 0.5.0 lacks may be used only with a peer that
+A node serves with release 0.6.0 and later ones. Whatever 0.6.0 lacks may be used only with a peer that
 `Peer.is_current`, or once `ClusterState.outdated_members` is empty.
 """
 
@@ -11,21 +11,15 @@ from dynafast.errors import RefusedError
 from dynafast.protocol import Op, is_label, is_uint
 from dynafast.protocol.limits import NEWEST_FORMAT
 
-# This rises with each release that adds to what peers may ask of each other. Release 0.5.0 states none.
+# This rises with each release that adds to what a node can be asked. Release 0.6.0 states 1, and earlier ones none.
 REVISION = 1
 
-# What the field `stage` calls the current data format. A HELLO to a peer, or the response to one, must never have that
-# field: a node of 0.5.0 would switch its format at once, without checking its keys.
+# What the field `stage` of a HELLO to a client calls the current data format.
 FORMAT_STAGE = 7
-
-FORMAT_REMEDIES = (
-    "Either run dynafast upgrade while all nodes have release 0.5.0, and then upgrade them one by one. "
-    "Or stop all nodes, and then start them with the new release"
-)
 
 
 def own_release() -> dict[str, object]:
-    """Return the fields of a HELLO that describe this release. Nodes of 0.5.0 require ``formats`` and ``ops``."""
+    """Return the fields of a HELLO that describe this release. Nodes of 0.6.0 require ``ops``."""
     return {"revision": REVISION, "formats": NEWEST_FORMAT, "ops": [op.value for op in Op]}
 
 
@@ -36,12 +30,8 @@ def is_current(hello: Mapping[Any, Any]) -> bool:
 
 
 def check_release(hello: Mapping[Any, Any]) -> None:
-    """Refuse a peer that runs a release before 0.5.0, or an earlier data format. Raises RefusedError."""
-    ops = hello.get("ops")
-    name = hello.get("name")
-    node = f"node {name}" if is_label(name) else "the other node"
-    # PROPOSE came with release 0.5.0.
-    if not isinstance(ops, list) or Op.PROPOSE not in ops:
-        raise RefusedError(f"{node} runs a release before 0.5.0: upgrade it to 0.5.0 first", code="version-mismatch")
-    if hello.get("stage", FORMAT_STAGE) != FORMAT_STAGE:
-        raise RefusedError(f"{node} runs in an earlier data format. {FORMAT_REMEDIES}", code="version-mismatch")
+    """Refuse a peer that runs a release before 0.6.0. Raises RefusedError."""
+    if not is_uint(hello.get("revision")):
+        name = hello.get("name")
+        node = f"node {name}" if is_label(name) else "the other node"
+        raise RefusedError(f"{node} runs a release before 0.6.0: upgrade it to 0.6.0 first", code="version-mismatch")

@@ -21,7 +21,7 @@ from dynafast.protocol.messages import EARLIER_MAX, NODE_ID_SIZE, Earlier, Entry
 INCARNATION_SIZE = 8
 
 # The generation of a node that was removed although it may have had the only copy of some records. No start reaches
-# it, so such a removal wins over any other, also at the nodes of release 0.5.0, which would drop a field of its own.
+# it, so such a removal wins over any other.
 LOSS_GENERATION = 2**62
 
 Digest = tuple[int, int]  # generation, version
@@ -106,8 +106,8 @@ class Entry:
         earlier: the starts before this one, as the data directory had them.
         follows: the ids of the nodes with the name of this node's host that had gone when this node came to the host.
             None: unknown. A copy that was stored before release 0.5.0 lacks this field, so comparisons ignore it.
-        heir: who has taken the feed's log of a node that has left (`dynafast.core.feed.heirs`). Nodes of release 0.5.0
-            drop this field, so comparisons ignore it too.
+        heir: who has taken the feed's log of a node that has left (`dynafast.core.feed.heirs`). A copy that release
+            0.5.0 has stored lacks this field, so comparisons ignore it too.
         term: the last in which the node has stood in for the primary region (`dynafast.core.feed.sources`).
     """
 

@@ -103,7 +103,7 @@ class LogHandover(RequestHandler):
             and is_source(entry, cluster.facts)
             and (entry.id, entry.generation) not in self._without_feed
         ]
-        return best_first(peer for peer in staying if peer.is_current or peer.link is None)
+        return best_first(staying)
 
     def _ended(self, error: DynafastError | None) -> None:
         if error is not None:

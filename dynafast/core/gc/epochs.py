@@ -55,16 +55,14 @@ def is_view_current(cluster: ClusterState) -> bool:
 def view_hash(cluster: ClusterState) -> int:
     """Return a hash of everything that decides who is a member and who serves which seats. A restart changes it too.
 
-    While the view lags behind the entries, no other node has the same hash. Milestones count only beside
-    a node of release 0.5.0, which cannot tell them from changes.
+    While the view lags behind the entries, no other node has the same hash. Milestones do not count.
     """
     rows: list[object] = [] if is_view_current(cluster) else [cluster.own.id]
     if cluster.facts.primary is not None:
         rows.append(len(cluster.facts.regions))
-    is_mixed = cluster.is_mixed
     for id, entry in sorted(cluster.membership.entries.items()):
         shown = cluster.own if id == cluster.own.id else entry
-        rows.append([id, shown.generation, shown.version if is_mixed else changes_of(shown), shown.status.value])
+        rows.append([id, shown.generation, changes_of(shown), shown.status.value])
     return xxh3_64_intdigest(dumps(rows))
 
 

@@ -8,8 +8,7 @@ lacks the milestone too.
 2. A node agrees to garbage collection (GC) only once every member has synced a new milestone of it. A copy that
    could undo a collection is older than that milestone. So every member refuses it, however recent it is.
 
-An idle node makes no milestones. Nor does one that is connected to a node of release 0.5.0: there, any new version of
-an entry aborts GC.
+An idle node makes no milestones.
 """
 
 from collections.abc import Callable
@@ -41,7 +40,7 @@ class Milestones(BackgroundTask):
         cluster = self.cluster
         if now_ns < self._next_ns or cluster.replica.journal.last == self._covered_write:
             return
-        if cluster.ended is None and not cluster.is_mixed and (peers := cluster.linked_peers()):
+        if cluster.ended is None and (peers := cluster.linked_peers()):
             self._make(peers, lambda _responses: None)
 
     def once_known[R](self, response: R, respond: Respond[R]) -> None:
@@ -58,7 +57,7 @@ class Milestones(BackgroundTask):
                 respond(None, RefusedError(problem, code="view-differs"))
 
         others = [peer for peer in self.cluster.view.peers if not peer.me]
-        if others and not self.cluster.is_mixed:
+        if others:
             self._make(others, told)
         else:
             self.runner.after_sync(partial(respond, response, None))

@@ -74,7 +74,7 @@ class RegionGrowth(RequestHandler):
         return {"regions": list(facts.regions), "primary": facts.primary, "new": is_new, "vacant": vacant, "down": down}
 
     def _check_members(self) -> None:
-        """Raise RefusedError unless every member is up, and runs this release."""
+        """Raise RefusedError unless every member is up."""
         cluster = self.cluster
         if self.runner.requests.starting or cluster.own.status is not Status.UP:
             raise RefusedError(f"{cluster.own.name} is not serving: ask another node", code="starting")
@@ -82,9 +82,6 @@ class RegionGrowth(RequestHandler):
             if not peer.usable:
                 message = f"{peer.name} is not responding, and all members must agree: start, replace or remove it"
                 raise RefusedError(message, {"name": peer.name}, code="unreachable")
-        for peer in cluster.outdated_members():
-            message = f"{peer.name} runs an earlier release, which knows no primary region: upgrade it first"
-            raise RefusedError(message, {"name": peer.name}, code="version-mismatch")
 
     def _add(self, grown: ClusterFacts, name: str) -> Generator[Step, Any, object]:
         cluster = self.cluster

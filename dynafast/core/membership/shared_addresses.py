@@ -30,7 +30,6 @@ class SharedAddresses:
 
     def check(self, request: Applicant, entries: Collection[Entry], now_ns: int) -> None:
         """Raise RefusedError if the default host of a new node would be a further host at its address."""
-        # A node of release 0.5.0 does not state its address.
         address = request.get("address", "")
         machine = machine_of(address)
         if machine is None:

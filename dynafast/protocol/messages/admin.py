@@ -87,7 +87,7 @@ class Usage(Request[Map]):
 
 
 class Upgrade(Request[Map]):
-    """Asks whether all members run this release. Nodes of 0.5.0 also send it to each other, without *for_all*."""
+    """Asks whether all members run this release. The fields are ignored."""
 
     step: str
     for_all: bool

@@ -17,7 +17,7 @@ class ScanOptions(Struct, forbid_unknown_fields=True):
     values: bool = False
     r: int | UnsetType = UNSET
     atomic: bool = False
-    items: bool | UnsetType = UNSET
+    items: bool = False
 
 
 class Scan(Request[Map]):

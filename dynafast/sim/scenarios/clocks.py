@@ -78,7 +78,7 @@ def most_clocks_step_forward(cluster: ScenarioCluster) -> None:
     client.change("set", b"held", HALF_HOUR)
     cluster.expect(client.change("get", None, {}) == b"held", "the lock is held")
 
-    # A client of release 0.5.0 gives its change no deadline, so only the change's age can make it late.
+    # A client need not give its change a deadline. Then only the change's age can make it late.
     response = cluster.change(cluster.hosts[0], b"other", "set", b"held", time=before, **HALF_HOUR)
     if response[2] != "late":
         _, _, (value, *_) = cluster.change(cluster.hosts[0], b"other", "get")

@@ -10,7 +10,6 @@ from unittest.mock import patch
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_GIVEN, Replica
-from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.barrier import Barriers
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.by_page import PageCollection
@@ -324,8 +323,8 @@ def corrupt_at_the_fence(cluster: ScenarioCluster) -> None:
 @shaped(nodes=3)
 def request_in_flight_at_the_fence(cluster: ScenarioCluster) -> None:
     """A get waits for a replica. It may hold an old value, with which it would repair the others."""
-    # Only beside a node of release 0.5.0 does a barrier pass while two members cannot reach each other.
-    with patch.object(ClusterState, "is_mixed", new=True):
+    # A cut link stands for a slow read. It must not hold up the milestones, for which the barrier waits.
+    with patch.object(Milestones, "once_known", lambda _self, response, respond: respond(response, None)):
         deletion = _verified(cluster)
         cluster.part([deletion.second], [deletion.last])
         cluster.send(deletion.second, Op.GET, KEY, {"r": 3})

@@ -112,7 +112,7 @@ def _idle_client_behind_a_forgotten_rank(cluster: ScenarioCluster) -> Program:
     """Return a client that has missed a step of all clocks, and an overwrite that only a dead replica remembers.
 
     The key's home was cut off meanwhile, so it has never seen that overwrite. The second replica deletes it once it has
-    expired, as a node of release 0.5.0 does.
+    expired. Release 0.5.0 did that, and its data directories still open.
     """
     home, second, third = cluster.holders(KEY)
     idle = Program(cluster.sim, "idle")

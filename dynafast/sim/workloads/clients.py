@@ -128,7 +128,7 @@ class _RangeCall(Call):
 
     def _contexts_page(
         self, items: Items, cursor: bytes | None, **bounds: Any
-    ) -> Generator[Step, Any, Page[tuple[bytes, bytes | None, bool]]]:
+    ) -> Generator[Step, Any, Page[tuple[bytes, bytes | None]]]:
         rows, cursor = yield from super()._contexts_page(items, cursor, **bounds)
         return Page([row for row in rows if self._was_shown(items.wire_key(row[0]), row[1])], cursor)
 

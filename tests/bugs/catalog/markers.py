@@ -2,8 +2,8 @@
 
 from dynafast.sim.bugs.nodes import BACK, LOST, WRONG
 
-from dynafast.client.calls import keys
-from dynafast.sim.bugs.patches import Bug, expecting, instead, nothing
+from dynafast.client.calls.keys import KeyCalls
+from dynafast.sim.bugs.patches import Bug, expecting, instead
 
 KEPT = expecting("only markers are left")
 FAILS = ("story: conflict",)
@@ -20,6 +20,8 @@ BUGS = {
     "marker-blocks-creation": Bug("key-is-created-beside-a-marker", FAILS),
     "touch-extends-one": Bug("touch-of-siblings", (*LOST, *WRONG, "touch-holds")),
     "touch-resolves": Bug(
-        "touch-of-siblings-after-a-logout", (*WRONG, "touch-holds"), instead(keys, "can_touch", nothing)
+        "touch-of-siblings-after-a-logout",
+        (*WRONG, "touch-holds"),
+        instead(KeyCalls, "touch", lambda call, key, ttl: call.update(key, bytes, ttl=ttl)),
     ),
 }
