@@ -32,6 +32,10 @@ TIMEOUT_MAX_MS = 60_000
 TTL_MAX_MS = 100 * 365 * 24 * 3600 * 1000  # how long a value may last that ends at all
 WEIGHT_MAX = 10_000  # of a node, relative to the others
 WIRE_VERSION = 1
+
+# This rises with each release that adds to what a node can be asked. Release 0.6.0 states 1, and earlier ones none.
+REVISION = 2
+
 MEMORY_DEFAULT_MIB = 512  # a node's memory budget
 MEMORY_MIN_MIB = 32  # half of this is the least that RocksDB gets
 

@@ -4,6 +4,7 @@ from dynafast.core.cluster import compatibility
 from dynafast.core.connections import links
 from dynafast.core.health.alarms import Alarms
 from dynafast.protocol import Op
+from dynafast.protocol.limits import REVISION
 from tests.core.harness import Cluster, Pipe
 from tests.core.stories import run_ms
 
@@ -55,12 +56,10 @@ def test_upgrade_succeeds_only_while_all_members_are_up_and_current(monkeypatch)
         return [peer.name for peer in first.node.cluster.outdated_members()]
 
     with monkeypatch.context() as patch:
-        patch.setattr(
-            links, "own_release", lambda: compatibility.own_release() | {"revision": compatibility.REVISION - 1}
-        )
+        patch.setattr(links, "own_release", lambda: compatibility.own_release() | {"revision": REVISION - 1})
         assert restart_last() == ["n2"]
         assert client.ask(Op.UPGRADE, "check", True)[3].startswith("n2 runs an earlier release")
     assert restart_last() == []
-    assert client.ask(Op.UPGRADE, "check", True)[2] == {"stage": "enabled_5"}
+    assert client.ask(Op.UPGRADE, "check", True)[2] == {"stage": "enabled_5", "revision": REVISION}
     cluster.kill(last)
     assert client.ask(Op.UPGRADE, "check", True)[3] == "n2 is not responding"

@@ -207,11 +207,14 @@ def test_digest_of_record_is_as_described() -> None:
     assert Record(context, versions).digest() == digest
 
 
+VERSIONS = {"WIRE_VERSION", "REVISION"}
+
+
 def test_limits_are_those_of_the_package() -> None:
     """The table of limits has the numbers that the code goes by."""
     rows = document.table("limit |")
     assert {name: int(value) for name, value, _ in rows} == {name: getattr(limits, name) for name, _, _ in rows}
-    assert {name for name in dir(limits) if name.isupper()} - {name for name, _, _ in rows} == {"WIRE_VERSION"}
+    assert {name for name in dir(limits) if name.isupper()} - {name for name, _, _ in rows} == VERSIONS
     assert f"version {limits.WIRE_VERSION}\n" in document.TEXT.partition("\n")[0] + "\n"
 
 

@@ -4,6 +4,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.errors import RefusedError
 from dynafast.protocol import messages
+from dynafast.protocol.limits import REVISION
 
 
 class UpgradeCheck(RequestHandler):
@@ -15,7 +16,7 @@ class UpgradeCheck(RequestHandler):
 
     def _handle(self, connection: Connection, id: int, request: messages.Upgrade) -> None:
         self._check_members()
-        request.reply(connection, id, {"stage": "enabled_5"})
+        request.reply(connection, id, {"stage": "enabled_5", "revision": REVISION})
 
     def _check_members(self) -> None:
         members = [self.cluster.peers[entry.id] for entry in self.cluster.members()]

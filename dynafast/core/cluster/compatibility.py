@@ -9,10 +9,7 @@ from typing import Any
 
 from dynafast.errors import RefusedError
 from dynafast.protocol import Op, is_label, is_uint
-from dynafast.protocol.limits import NEWEST_FORMAT
-
-# This rises with each release that adds to what a node can be asked. Release 0.6.0 states 1, and earlier ones none.
-REVISION = 1
+from dynafast.protocol.limits import NEWEST_FORMAT, REVISION
 
 # What the field `stage` of a HELLO to a client calls the current data format.
 FORMAT_STAGE = 7
