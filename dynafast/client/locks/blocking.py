@@ -4,14 +4,15 @@
 from _thread import allocate_lock
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from copy import copy
 from datetime import timedelta
-from functools import partial, wraps
+from functools import partial
 from types import TracebackType
 from typing import Any, cast
 
 from dynafast._ext.client.arguments import as_key, as_seconds, ttl_ms
-from dynafast.client.locks.tenure import ID_SIZE, Tenure
+from dynafast._ext.client.process import current_process
+from dynafast.client.locks.ids import new_id
+from dynafast.client.locks.tenure import Tenure
 from dynafast.client.transports import Transport
 from dynafast.errors import (
     ConfigError,
@@ -45,7 +46,8 @@ class Lock:
     the token as *fence* to each atomic write that the lock protects. Then a late holder changes nothing.
 
     A waiter keeps trying during an outage, and each try has the timeout of the client. Waiters are served in no
-    particular order. One object serves one block at a time, but as a decorator it takes the lock for each call.
+    particular order. One object serves one block at a time, but as a decorator it takes the lock for each call. The
+    lock belongs to the process that has taken it: a forked child neither holds, extends nor releases it.
 
     Raises:
         LockHeldError: at the beginning, if somebody else still has the lock when the wait ends.
@@ -67,6 +69,7 @@ class Lock:
         self._ttl_s = ttl_ms(ttl) / 1000
         self._wait_s = transport._core.timeout_s if timeout is None else _checked_wait(timeout)
         self._renews = renew
+        self._process = current_process()
         self._in_use = allocate_lock()
         self._tenure: Tenure | None = None
         self._cleanup = ExitStack()
@@ -80,45 +83,47 @@ class Lock:
         return f"<{type(self).__name__} {self._name!r}{', held' * self.held}>"
 
     def __call__[Function: Callable[..., Any]](self, function: Function) -> Function:
-        """Return a function that holds the lock while it calls *function*."""
+        """Return a function that holds the lock while the body of *function* runs, even that of a generator."""
+        from dynafast.client.locks.decorators import decorated  # here: it needs both classes of locks
 
-        @wraps(function)
-        def locked(*args: Any, **options: Any) -> Any:
-            with copy(self):
-                return function(*args, **options)
-
-        return cast("Function", locked)
+        return cast("Function", decorated(self, function))
 
     @property
     def held(self) -> bool:
         """Whether the block still has the lock, judged by its last extension. This sends no request."""
         tenure = self._tenure
-        return tenure is not None and not tenure.is_lost and self._transport._core.clock() < tenure.until
+        if tenure is None or tenure.is_lost or tenure.is_inherited:
+            return False
+        return self._transport._core.clock() < tenure.until
 
     def extend(self, ttl: float | timedelta | None = None) -> None:
         """Let the lock last for at least *ttl* seconds from now; None: for its own *ttl*. The token stays valid.
 
         Raises:
-            LockLostError: the lock has expired or was deleted.
+            LockLostError: the lock has expired or was deleted, or this process is a forked child of its holder.
         """
         if (tenure := self._tenure) is None:
             raise RuntimeError("this lock is not held: call extend() inside its with block")
         self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s if ttl is None else ttl_ms(ttl) / 1000))
 
     def __enter__(self) -> int:
+        if self._process != current_process():
+            # A forked child may wait for the lock like anybody else, even if its parent was using this object.
+            self._in_use = allocate_lock()
+            self._process = current_process()
         with ExitStack() as cleanup:
             if not self._in_use.acquire(blocking=False):
                 raise RuntimeError("this lock object is in use: call lock() again for each thread, task or inner block")
             cleanup.callback(self._in_use.release)
             cleanup.enter_context(self._transport.needed())
-            tenure = Tenure(self._name, self._transport._core.random.randbytes(ID_SIZE))
+            tenure = Tenure(self._name, new_id(self._transport._core.random))
             try:
                 token = self._wait(tenure)
                 if self._renews:
                     renew = partial(self._renew, tenure)
                     cleanup.enter_context(self._transport.repeating(self._ttl_s * RENEWAL_SHARE, renew))
             except BaseException:
-                if tenure.may_have_key:
+                if tenure.may_have_key and not tenure.is_inherited:
                     with suppress(DynafastError):
                         self._transport.run_last(tenure.release)
                 raise
@@ -130,9 +135,12 @@ class Lock:
         self, kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None, /
     ) -> None:
         was_held = self.held
-        tenure = cast("Tenure", self._tenure)
+        tenure = self._tenure
         self._tenure = None
         with self._cleanup:
+            # A forked child leaves its parent's block too, for example by `sys.exit`.
+            if tenure is None or tenure.is_inherited:
+                return
             try:
                 self._transport.run_last(tenure.release)
             except LockLostError:
@@ -162,7 +170,8 @@ class Lock:
         try:
             self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s))
         except DynafastError:
-            return None if tenure.is_lost or self._transport._core.closed else self._ttl_s * RETRY_SHARE
+            is_over = tenure.is_lost or tenure.is_inherited or self._transport._core.closed
+            return None if is_over else self._ttl_s * RETRY_SHARE
         return self._ttl_s * RENEWAL_SHARE
 
 

@@ -9,11 +9,10 @@ May not: touch a socket, a clock or a random source; wait.
 from collections.abc import Generator
 from typing import Any
 
+from dynafast._ext.client.process import current_process
 from dynafast.client.atomic_calls import change, read
 from dynafast.client.calls import Call, Step
 from dynafast.errors import DynafastError, LockHeldError, LockLostError, RefusedError, WriteUncertainError
-
-ID_SIZE = 16
 
 
 class Tenure:
@@ -32,6 +31,12 @@ class Tenure:
         self.may_have_key = False
         self.until = 0.0
         self.is_lost = False
+        self._process = current_process()
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this is the copy in a forked child. The claim remains the parent's, and the child may not use it."""
+        return self._process != current_process()
 
     def take(self, call: Call, ttl_s: float) -> Generator[Step, Any, int]:
         """Try once to take the lock, and return the fencing token. Raises `LockHeldError` if somebody else has it."""
@@ -76,9 +81,18 @@ class Tenure:
 
     def _write(self, call: Call, version: int, ttl_s: float) -> Generator[Step, Any]:
         """Replace a version of the key. The action ``expire`` would not tell the new version."""
+        self._check_process()
         began = call.after(0)
         written = yield from change(call, self._name, "set", self._id, version=version, ttl=ttl_s)
+        # If a fork has copied a request in flight, both processes get its result.
+        self._check_process()
         self._note(written, began + ttl_s)
+
+    def _check_process(self) -> None:
+        if self.is_inherited:
+            raise LockLostError(
+                f"the lock {self._name!r:.100} belongs to the process that has forked this one: take it after the fork"
+            )
 
     def _find_again(self, call: Call) -> Generator[Step, Any]:
         """Learn the key's present version and expiry. Raises `LockLostError` unless it has this holder's id."""
