@@ -172,3 +172,114 @@ def test_every_call_that_writes_back_keeps_unknown_fields():
         new.put("bob", {"lines": [TEA], "coupon": "Y"})
         old.update("bob", copy.deepcopy)
         assert new.get("bob").values == [{"lines": [MILK, TEA], "coupon": "Y", "gift": True}]
+
+
+def saved(kind, documents, edit, *, chosen=0):
+    """Return what a put with a context stores, after *edit* has changed the chosen sibling in place."""
+    codec = as_codec(kind)
+    stored = [json.dumps(document).encode() for document in documents]
+    value = codec.decode(stored[chosen])
+    edit(value)
+    return json.loads(codec.replace(stored, codec.encode(value)))
+
+
+@pytest.mark.parametrize("library", MAKERS)
+def test_a_drawn_put_has_the_result_of_the_new_model_or_is_refused(library):
+    make = MAKERS[library]
+    old_line, line = make(count=int, product=str), make(count=int, product=str, price=int)
+    old_codec = as_codec(make(lines=list[old_line], saved=dict[int, old_line]))
+    lines = [line(count=1, product=f"p{price}", price=price) for price in range(5)]
+    cart = make(lines=list[line], saved=dict[int, line], coupon=str)(lines=lines[1:], saved={9: lines[0]}, coupon="X")
+    stored = as_codec(type(cart)).encode(cart)
+    refused = 0
+    for seed in range(100):
+        expected = shop(Random(seed), copy.deepcopy(cart), old_line)
+        data = old_codec.encode(shop(Random(seed), old_codec.decode(stored), old_line))
+        try:
+            assert old_codec.replace([stored], data) == msgspec.json.encode(expected, enc_hook=dict), seed
+        except TypeError:
+            refused += 1
+            products = {one.product for one in (*expected.lines, *expected.saved.values())}
+            assert not products >= {one.product for one in lines}, seed
+            assert any(one.product.startswith("new") for one in expected.lines), seed
+    assert 0 < refused < 25
+
+
+@dataclass
+class Place:
+    city: str
+    number: int = 1
+
+
+@dataclass
+class Person:
+    home: Place | None
+    work: Place | None
+    visits: list[Place]
+
+
+ROME, OSLO = {"city": "Rome", "number": 1, "floor": 2}, {"city": "Oslo", "number": 1, "floor": 5}
+PERSON = {"home": ROME, "work": OSLO, "visits": [ROME, OSLO], "age": 36}
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        lambda person: vars(person).update(home=person.work, work=person.home),
+        lambda person: vars(person).update(home=replace(person.work, number=7), work=person.home),
+        lambda person: vars(person).update(home=None, work=person.home),
+        lambda person: setattr(person.visits[0], "city", "Roma"),
+    ],
+)
+def test_a_put_that_might_lose_or_misplace_a_field_is_refused(edit):
+    with pytest.raises(TypeError, match=r"stored Place has fields .* update\(\)"):
+        saved(Person, [PERSON], edit)
+    known = {"home": {"city": "Rome"}, "work": {"city": "Oslo"}, "visits": [{"city": "Rome"}], "age": 36}
+    assert saved(Person, [known], edit)["age"] == 36
+
+
+@pytest.mark.parametrize(
+    ("edit", "changed"),
+    [
+        (lambda person: setattr(person.home, "city", "Oslo"), {"home": ROME | {"city": "Oslo"}}),
+        (lambda person: setattr(person, "work", None), {"work": None}),
+        (lambda person: person.visits.reverse(), {"visits": [OSLO, ROME]}),
+        (lambda person: person.visits.pop(0), {"visits": [OSLO]}),
+        (lambda person: person.visits.append(Place("Bern")), {"visits": [ROME, OSLO, {"city": "Bern", "number": 1}]}),
+        (
+            lambda person: vars(person).update(home=Place("Bern"), work=Place("Bern")),
+            {"home": ROME | {"city": "Bern"}, "work": OSLO | {"city": "Bern"}},
+        ),
+    ],
+)
+def test_a_put_keeps_the_fields_of_what_it_recognises(edit, changed):
+    assert saved(Person, [PERSON], edit) == PERSON | changed
+
+
+def test_an_id_tells_a_new_element_from_an_edited_one():
+    row = make_dataclass("Row", [("id", int)])
+    assert saved(list[row], [[{"id": 1, "x": 1}]], lambda rows: setattr(rows[0], "id", 2)) == [{"id": 2}]
+
+
+def test_the_chosen_sibling_gives_its_fields_and_a_bad_one_none():
+    siblings = [{"lines": [MILK], "coupon": "X"}, {"lines": [TEA], "coupon": "Y", "gift": True}, {"bad": 1}]
+    assert saved(Cart, siblings, id) == siblings[0] | {"gift": True}
+
+
+def test_a_put_keeps_unknown_fields_unless_it_is_unconditional():
+    with Cluster(2, partitions=8, durability="interval") as cluster, cluster.client(timeout=30) as client:
+        views = client.typed("cart/", Cart), client.typed("cart/")
+        for owners, name in ((views, "context"), ([view.atomic for view in views], "version")):
+            for old, new in (owners, [owner.sorted_map("all") for owner in owners]):
+                new.put("ada", {"lines": [MILK, TEA], "coupon": "X"})
+                found = old.get("ada")
+                condition = {"context": found.context} if name == "context" else {"if_version": found.version}
+                old.put("ada", Cart(found.value.lines[1:]), **condition)
+                assert new.get("ada").value == {"lines": [TEA], "coupon": "X"}
+        old, new = views
+        context = old.get("ada").context
+        cluster.nodes[1].stop()
+        old.put("ada", Cart([]), context=context, w=1)
+        assert new.get("ada", r=1).value == {"lines": [], "coupon": "X"}
+        old.put("ada", Cart([]), overwrite=True, w=1)
+        assert new.get("ada", r=1).value == {"lines": []}

@@ -1,6 +1,6 @@
 """Ranges and bulk writes of items, and deletion by prefix. A single item is read and written like a key."""
 
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from datetime import timedelta
 from typing import Any, NamedTuple, cast
 
@@ -9,7 +9,7 @@ from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.keys import item_key
 from dynafast.client.calls.atomic import atomic_value, fence_option
-from dynafast.client.calls.base import WRITES_COUNT, Step
+from dynafast.client.calls.base import WRITES_COUNT, Step, asked
 from dynafast.client.calls.bulk import WRITE_SIZE, BulkCalls, key_batches, note_failures
 from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
@@ -346,19 +346,25 @@ class ItemCalls(BulkCalls, ScanCalls):
         cursor: bytes | None,
         *,
         atomic: bool,
+        choose: Callable[[list[Any]], list[bytes]],
         timeout: float | timedelta | None = None,
         fence: int | None = None,
         **quorum: Any,
     ) -> Generator[Step, Any, Page[bytes]]:
-        """Delete the next keys, or items, whose wire keys begin with *prefix*; return them. Raises the first error."""
+        """Delete the next keys, or items, whose wire keys begin with *prefix*; return them. Raises the first error.
+
+        *choose* gets a page of `keys` or of `atomic_page`, and returns those to delete. It may call a user's function.
+        """
+        listed: list[Any]
         reads, _ = self._change_options(**quorum)
         self._check_may_write()
         if atomic:
-            keys, cursor = yield from self.atomic_keys(prefix, cursor, timeout=timeout)
+            listed, cursor = yield from self.atomic_page(prefix, cursor, timeout=timeout)
         else:
-            keys, cursor, _ = yield from self.keys(
+            listed, cursor, _ = yield from self.keys(
                 prefix, cursor, r=cast("int | None", reads.get("r")), timeout=timeout
             )
+        keys = yield from asked(choose, listed)
         for batch, _ in key_batches(keys):
             if atomic:
                 self._renew_limit(timeout)

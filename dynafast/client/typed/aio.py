@@ -34,6 +34,7 @@ from dynafast.client.maps.options import (
 from dynafast.client.maps.pops import NoDefault, popped
 from dynafast.client.paging import async_entries
 from dynafast.client.results import Page, PutResult, Resolver, marked_page
+from dynafast.client.typed import listing
 from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedChange, TypedChangePage, TypedResult
 from dynafast.errors import BadRequestError, DynafastError
 
@@ -80,21 +81,14 @@ class _Keys[T](_View[T]):
         untyped = partial(_map_of, self._untyped, self._coder.stored(key), {**defaults, "ttl": self._or_default(ttl)})
         return untyped, self._coder.for_items(key)
 
-    def _is_counter(self, key: bytes, item: bytes | None) -> bool:
-        """Whether an item is part of a counter, and so has no value of the view's type."""
-        from dynafast.client.counters.layout import window_id  # here: few programs need counters
-
-        return item is not None and not self._atomic and window_id(item_key(key, item)) is not None
-
     def _covers(self, change: Change) -> bool:
-        is_foreign = change.database or change.collection or self._is_counter(change.key, change.item)
-        return change.atomic == self._atomic and not is_foreign
+        return change.atomic == self._atomic and listing.is_own_change(self._coder, change)
 
     async def _scan_items[Found](
         self, result: Callable[[Coder[T], bytes, Any], Found], prefix: str, options: Mapping[str, object]
     ) -> AsyncIterator[tuple[str, str, Found]]:
         async for stored, name, found in self._raw.scan_items(self._coder.stored(prefix), **options):
-            if self._is_counter(stored, name):
+            if not self._atomic and listing.is_counter(item_key(stored, name)):
                 continue
             key = self._coder.shown(stored)
             coder = self._coder.for_items(key)
@@ -103,7 +97,8 @@ class _Keys[T](_View[T]):
     async def changes(self, prefix: str = "", **options: Unpack[FeedOptions]) -> AsyncIterator[TypedChange[T]]:
         """Yield the changes of the keys that begin with *prefix*, and of their items, as `Client.changes` does.
 
-        A view yields the ordinary ones, and its ``atomic`` the atomic ones. Counters are left out.
+        A view yields the ordinary ones, and its ``atomic`` the atomic ones. Counters and locks are left out,
+        but the release of a lock looks like the delete of a value.
         """
         async for change in self._client.changes(self._coder.stored(prefix), **options):
             if self._covers(change):
@@ -119,9 +114,11 @@ class _Keys[T](_View[T]):
         check_names("clear()", options, Fenced if self._atomic else ChangeOptions)
         if not (stored := self._coder.stored(prefix)):
             raise BadRequestError("clear() needs a prefix. To empty the cluster, use dynafast delete --prefix ''")
+        own_keys = partial(listing.own_atomic_keys, self._coder) if self._atomic else list
+        own_items = own_keys if self._atomic else listing.own_items
         count = 0
-        for start in (stored, items_prefix(stored)):
-            page = partial(Call.clear_page, prefix=start, atomic=self._atomic, **options)
+        for start, choose in ((stored, own_keys), (items_prefix(stored), own_items)):
+            page = partial(Call.clear_page, prefix=start, atomic=self._atomic, choose=choose, **options)
             count += await async_length(async_entries(self._client._run, page))
         return count
 
@@ -160,11 +157,18 @@ class _Ordinary[T](_Bulk[T]):
     async def put(
         self, key: str, value: T, *, context: bytes | None = None, **options: Unpack[PutOptions]
     ) -> PutResult:
-        """Write a value. Without *context* or *overwrite*, the key keeps its other values as siblings."""
+        """Write a value. Without *context* or *overwrite*, the key keeps its other values as siblings.
+
+        With *context*, the fields that the view's type lacks are kept. That takes a read, which has its own *timeout*.
+        """
         if self._overwrite and context is None:
             options.setdefault("overwrite", True)
         options["ttl"] = self._or_default(options.get("ttl"))
         stored, data = self._coder.stored(key), self._coder.encode(value)
+        if context is not None and self._coder.may_hide_fields(data):
+            # The read degrades, so that the put needs no more replicas than its own quorum.
+            found = await self._raw.get(stored, degrade=True, timeout=options.get("timeout"))
+            data = self._coder.replacing(found.values, data)
         return cast("PutResult", await self._raw.put(stored, data, context=context, **options))
 
     async def delete(
@@ -198,9 +202,19 @@ class _Atomic[T](_View[T]):
         return TypedAtomicValue(self._coder, stored, await self._raw.get(stored, **options))
 
     async def put(self, key: str, value: T, **options: Unpack[AtomicPutOptions]) -> int:
-        """Write a value, and return the new version of the key."""
+        """Write a value, and return the new version of the key.
+
+        With *if_version*, the fields that the view's type lacks are kept. That takes a read, with its own *timeout*.
+        """
         options["ttl"] = self._or_default(options.get("ttl"))
-        return int(await self._raw.put(self._coder.stored(key), self._coder.encode(value), **options))
+        stored = self._coder.stored(key)
+        data = self._coder.encode(value)
+        if (version := options.get("if_version")) and self._coder.may_hide_fields(data):
+            found = await self._raw.get(stored, for_update=True, timeout=options.get("timeout"))
+            # With any other version, the put is refused.
+            if found.version == version:
+                data = self._coder.replacing([found.value], data)
+        return int(await self._raw.put(stored, data, **options))
 
     async def delete(self, key: str, **options: Unpack[Conditions]) -> bool:
         """Delete a key; return whether it had a value."""
@@ -339,7 +353,7 @@ class AsyncTypedAtomic[T](_Atomic[T], _Keys[T]):
     _atomic = True
 
     async def clear(self, prefix: str = "", **options: Unpack[Fenced]) -> int:
-        """Delete atomic keys and items as `TypedView.clear` deletes ordinary ones, even locks that are held."""
+        """Delete atomic keys and items as `TypedView.clear` deletes ordinary ones. Locks and Redis collections stay."""
         return await self._clear(prefix, options)
 
     async def get_many(
@@ -350,14 +364,20 @@ class AsyncTypedAtomic[T](_Atomic[T], _Keys[T]):
             async for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
                 yield self._coder.shown(key), TypedAtomicValue(self._coder, key, found)
 
-    def items(self, prefix: str = "", **options: Unpack[Timeout]) -> AsyncIterator[tuple[str, TypedAtomicValue[T]]]:
-        """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it."""
-        listed = self._raw.items(self._coder.stored(prefix), **options)
-        return ((self._coder.shown(key), TypedAtomicValue(self._coder, key, found)) async for key, found in listed)
+    async def items(
+        self, prefix: str = "", **options: Unpack[Timeout]
+    ) -> AsyncIterator[tuple[str, TypedAtomicValue[T]]]:
+        """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it.
+
+        Locks and Redis collections are left out.
+        """
+        async for key, found in self._raw.items(self._coder.stored(prefix), **options):
+            if not listing.is_lock(self._coder, found.value, found.expires):
+                yield self._coder.shown(key), TypedAtomicValue(self._coder, key, found)
 
     def scan(self, prefix: str = "", **options: Unpack[Timeout]) -> AsyncIterator[str]:
-        """Yield the atomic keys that begin with *prefix*, unsorted."""
-        return (self._coder.shown(key) async for key in self._raw.scan(self._coder.stored(prefix), **options))
+        """Yield the keys that `items` yields."""
+        return (key async for key, _ in self.items(prefix, **options))
 
     def sorted_map(self, key: str, *, ttl: float | timedelta | None = None) -> AsyncTypedAtomicMap[T]:
         """Return the atomic items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
@@ -372,7 +392,7 @@ class AsyncTypedAtomic[T](_Atomic[T], _Keys[T]):
     def lock(
         self, name: str, ttl: float | timedelta, *, timeout: float | timedelta | None = None, renew: bool = False
     ) -> "AsyncLock":
-        """Return a `Lock`, as `Atomic.lock` does. The lock is a key of the view, so give it a name of its own."""
+        """Return a `Lock`, as `Atomic.lock` does. The view does not list it, but no value may have its name."""
         lock: AsyncLock = self._raw.lock(self._coder.stored(name), ttl, timeout=timeout, renew=renew)
         return lock
 
@@ -397,8 +417,8 @@ class AsyncTypedView[T](_Ordinary[T], _Keys[T]):
     async def clear(self, prefix: str = "", **options: Unpack[ChangeOptions]) -> int:
         """Delete the view's ordinary keys that begin with *prefix*, and their items. Return how many were deleted.
 
-        This works page by page, so what is written meanwhile may stay. After an error, call it again. Raises
-        `BadRequestError` if neither the view nor the call has a prefix.
+        Counters stay. This works page by page, so what is written meanwhile may stay too. After an error, call it
+        again. Raises `BadRequestError` if neither the view nor the call has a prefix.
         """
         return await self._clear(prefix, options)
 

@@ -2,11 +2,13 @@
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from dynafast.client.typed import alterations, class_changes, conversion, losses, unknown_fields
+from dynafast.client.typed import alterations, class_changes, conversion, doubts, losses, unknown_fields
 from dynafast.client.typed.formats import Format
+from dynafast.client.typed.models import fields_of
 from dynafast.client.typed.unknown_fields import Part
 
 
@@ -72,6 +74,30 @@ class TypedJson(Format[Any]):
         data = self.encode(value)
         new = Part.of(value, data)
         new.take_classes(self.decode(data))
+        return unknown_fields.keep(olds, new, partial(self._reads_alike, data))
+
+    def may_hide_fields(self, data: bytes, /) -> bool:
+        """See `Format`. Only an object can inherit fields."""
+        return any(fields_of(part.value) is not None for part in Part.of(self.decode(data), data).walk())
+
+    def replace(self, stored: list[bytes], data: bytes, /) -> bytes:
+        """See `Format`. The result keeps the stored fields that the type lacks. Raises `TypeError` if it cannot."""
+        known = {}
+        for old in stored:
+            # A value that does not decode may be replaced. Validators can raise anything.
+            with suppress(Exception):
+                known[old] = self._as_read(old)
+        if all(old == read for old, read in known.items()):
+            return data
+        # If the program has chosen one of the siblings, its fields win.
+        chosen = self._as_read(data)
+        olds = [Part.of(self.decode(old), old) for old in sorted(known, key=lambda old: known[old] == chosen)]
+        new = Part.of(self.decode(data), data)
+        if doubtful := doubts.find(olds, new):
+            raise TypeError(
+                f"a stored {type(doubtful.value).__name__} has fields that this model lacks, and a put cannot tell "
+                "whether it was edited, moved or replaced. Nothing was written: make the change with update()"
+            )
         return unknown_fields.keep(olds, new, partial(self._reads_alike, data))
 
     def _as_read(self, data: bytes) -> bytes:

@@ -1,8 +1,8 @@
-"""Carries the fields that a program's model lacks through its updates, so that old and new programs can share values.
+"""Carries the fields that a program's model lacks through its writes, so that old and new programs can share values.
 
 Each part of the new value gets the unknown fields of its *origin* in the old value. That is the same object, wherever
 the update has moved it, or else the object of the same class in the same field. In a list, a position proves nothing:
-if milk is removed from a cart, the next line must not inherit its discount. `_pair_copies` handles lists.
+if milk is removed from a cart, the next line must not inherit its discount. `pair_copies` handles lists.
 """
 
 import json
@@ -106,19 +106,24 @@ def _text(value: Any) -> str:
         return repr(value)
 
 
-def _label(part: Part) -> tuple[Any, ...]:
+def is_id(name: Any) -> bool:
+    """Whether the name of a field says that it identifies its object."""
+    return name == "id" or str(name).endswith("_id")
+
+
+def label(part: Part) -> tuple[Any, ...]:
     """Return an element's class, and then its fields, beginning with those that are most likely to identify it."""
     fields = dict(enumerate(part.value)) if isinstance(part.value, SEQUENCES) else fields_of(part.value) or {}
 
     def rank(name: Any) -> int:
-        if name == "id" or str(name).endswith("_id"):
+        if is_id(name):
             return 0
         return 1 if type(fields[name]) in (str, UUID) else 2
 
     return type(part.value), *(_text(fields[name]) for name in sorted(fields, key=rank))
 
 
-def _pair_copies(copies: list[Part], gone: list[Part], elements: list[Part]) -> dict[Part, Part]:
+def pair_copies(copies: list[Part], gone: list[Part], elements: list[Part]) -> dict[Part, Part]:
     """Return the origins that new objects have among those old *elements* that are *gone*.
 
     A copy has the same label as its origin, as far as is needed to tell the old elements apart. For the lines
@@ -126,9 +131,9 @@ def _pair_copies(copies: list[Part], gone: list[Part], elements: list[Part]) -> 
     """
     if not copies or not gone:
         return {}
-    labels = {part: _label(part) for part in (*elements, *copies)}
+    labels = {part: label(part) for part in (*elements, *copies)}
     old_labels, length = {labels[part] for part in elements}, 2  # at least the class and one field
-    while len({label[:length] for label in old_labels}) < len(old_labels):
+    while len({one[:length] for one in old_labels}) < len(old_labels):
         length += 1
     waiting = defaultdict[tuple[Any, ...], deque[Part]](deque)
     for part in gone:
@@ -140,7 +145,7 @@ def _pair_copies(copies: list[Part], gone: list[Part], elements: list[Part]) -> 
     return pairs
 
 
-class _Lineage:
+class Lineage:
     """The `origins` that the parts of a new value have in one old value."""
 
     def __init__(self, old: Part, new: Part) -> None:
@@ -158,7 +163,7 @@ class _Lineage:
             self.origins[new] = old
             copies = [part for part in new.elements if id(part.value) not in self._old_objects]
             gone = [part for part in old.elements if id(part.value) not in self._new_objects]
-            fields, pairs = old.fields, _pair_copies(copies, gone, old.elements)
+            fields, pairs = old.fields, pair_copies(copies, gone, old.elements)
         for name, part in new.fields.items():
             self._trace(part, fields.get(name))
         for part in new.elements:
@@ -169,7 +174,7 @@ class _Lineage:
         kept = set(self.origins.values())
         elements = [element for origin in self.origins.values() for element in origin.elements]
         copies = [part for part in new.walk() if part not in self.origins]
-        for part, origin in _pair_copies(copies, [part for part in elements if part not in kept], elements).items():
+        for part, origin in pair_copies(copies, [part for part in elements if part not in kept], elements).items():
             self._trace(part, origin)
 
 
@@ -193,7 +198,7 @@ def keep(olds: list[Part], new: Part, reads_back: Callable[[bytes], bool]) -> by
     """
     origins: list[tuple[Part, Part]] = []
     for old in reversed(olds):
-        origins += _Lineage(old, new).origins.items()
+        origins += Lineage(old, new).origins.items()
     groups = defaultdict[tuple[type, Any], list[_Member]](list)
     for part, origin in sorted(origins, key=lambda pair: pair[0].value is not pair[1].value):
         for key, value in origin.unknown.items():

@@ -97,6 +97,22 @@ class Coder[T]:
             cause = f"{type(error).__name__}: {error}"
             raise DecodeError(cause, *(name.decode(errors=_STRAY_BYTES) for name in self._names(key))) from error
 
+    def decodes(self, data: bytes) -> bool:
+        """Whether bytes are a value of the view."""
+        try:
+            self.decode(b"", data)
+        except DecodeError:
+            return False
+        return True
+
+    def may_hide_fields(self, data: bytes) -> bool:
+        """Whether a put of *data* must read what it replaces, to keep the fields that the view hides."""
+        return self._codec.may_hide_fields(data)
+
+    def replacing(self, stored: list[bytes], data: bytes) -> bytes:
+        """Return *data* with the fields of the *stored* values that the view hides."""
+        return self._codec.replace(stored, data)
+
     def _names(self, key: bytes) -> list[bytes]:
         """Return what an error names: the stored key, or the parent and the item."""
         return [key] if self._parent is None else [self._parent, key]
