@@ -84,12 +84,12 @@ def _overload(found: Found) -> str:
         served = rounded(point["goodput"], 3)
         if name == goodput.OURS:
             sentences.append(
-                f"At {point['factor']:g} times the load that it can serve, {name} completes {served} requests "
-                f"a second within {goodput.TIMEOUT_MS / 1000:g} s."
+                f"When it is offered {point['factor']:g} times its capacity, {name} still completes {served} requests "
+                f"a second, each within {goodput.TIMEOUT_MS / 1000:g} s."
             )
         else:
             capacity = rounded(curve["capacity"], 3)
-            sentences.append(f"{name} goes from {capacity} to {served}.")
+            sentences.append(f"Under such an overload, {name} falls from {capacity} a second to {served}.")
     return " ".join(sentences)
 
 

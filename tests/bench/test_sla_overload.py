@@ -88,8 +88,8 @@ def test_the_report_shows_parts_from_files_of_their_own(tmp_path):
         "| etcd | 1,000 | 3,000 | 50 | 5 | 90.0 | 0.30 |",
         "/sla-goodput.svg)",
         "node frozen | 500 | 0 | 150 ms |",
-        "dynafast completes 800 requests a second within 1 s.",
-        "etcd goes from 1,000 to 50.",
+        "dynafast still completes 800 requests a second, each within 1 s.",
+        "etcd falls from 1,000 a second to 50.",
     ):
         assert shown in re.sub(" +", " ", text)
     report.draw(tmp_path)
