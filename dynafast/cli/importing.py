@@ -77,9 +77,9 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
 @click.option(
     "--dialect",
     type=click.Choice([dialect.value for dialect in Dialect]),
-    help="How cells are quoted. standard: quotes are doubled; backslash: as by Spark and MySQL; cqlsh: as by its "
-    "COPY TO; dump: the text format of PostgreSQL and MySQL; plain: not at all. Default: standard, unless the file "
-    "looks like another.",
+    help="How cells are quoted. standard: quotes are doubled; postgres: likewise, and empty cells are null; "
+    "backslash: as by Spark and MySQL; cqlsh: as by its COPY TO; dump: the text format of PostgreSQL and MySQL; plain: "
+    "not at all. Default: standard, unless the file looks like another.",
 )
 @click.option("--columns", metavar="NAME,...", help="The names of the columns, if the file has no header.")
 @click.option(

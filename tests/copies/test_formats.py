@@ -17,27 +17,11 @@ from dynafast.copies.formats.rows import check
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.table import Layout, Table
 from dynafast.protocol.limits import VALUE_MAX
+from tests.copies.texts import read, texts
 
 CSV = "id,name\n1,René\n2,Bo\n"
 JSONL = '{"id": "1", "name": "René"}\n{"id": "2", "name": "Bo"}\n'
 STORED = {"1": '{"id": "1", "name": "René"}', "2": '{"id": "2", "name": "Bo"}'}
-
-
-def read(content, *, key="id", name="a", encoding=None, accept=(), **layout):
-    """Check and then read a file, like the command. Return the values by key, and the warnings."""
-    source = SourceFile(io.BytesIO(content.encode() if isinstance(content, str) else content), Path(name), encoding)
-    is_json = key is None or source.detect_format() in ("json", "jsonl")
-    table = None if is_json else Table(source, key, Layout(**layout))
-    warnings = []
-    doubts = Doubts(map(Doubt, accept), warnings.append)
-    check(table.rows(doubts) if table else lines.read_rows(source, key, doubts), doubts, print)
-    rows = table.rows(doubts) if table else lines.read_rows(source, key, doubts)
-    return {row.key.decode(): row.versions[0].value.decode() for row in rows}, warnings
-
-
-def texts(content, **options):
-    """Return the column ``text`` of a file."""
-    return [json.loads(value)["text"] for value in read(content, **options)[0].values()]
 
 
 @pytest.mark.parametrize(
@@ -152,7 +136,7 @@ def test_backslash_escapes_need_their_dialect(cell, quoting):
     content = written([cell, "last"], doublequote=False, escapechar="\\", quoting=quoting)
     with pytest.raises(BadRequestError, match=r"line 2: .*--dialect backslash"):
         read(content)
-    assert texts(content, dialect=Dialect.BACKSLASH) == [cell, "last"]
+    assert texts(content, dialect=Dialect.CQLSH, accept=["differences"]) == [cell, "last"]
 
 
 @pytest.mark.parametrize("cell", [r"C:\\\\data", r"C:\\data", r"a\\nb", r"a\nb"])

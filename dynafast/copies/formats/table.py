@@ -5,6 +5,7 @@ does. That is more reliable than `csv.Sniffer`, which guesses from character fre
 """
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
@@ -21,7 +22,13 @@ DELIMITERS = ",;\t|"
 HEADER_ROWS_MAX = 100  # rows in which the header is looked for
 TOTALS = frozenset({"total", "totals", "total:", "grand total", "sum"})
 
-_BLANK = " \t\r\n\xa0"
+_BLANK = " \t\r\n\xa0" + NULL
+_is_row_count = re.compile(r"\(\d+ rows?\)").fullmatch  # which psql prints below a table
+_RULE = re.compile(r"^[-+|: \u2500-\u257f]*(-{3}|\u2500)[-+|: \u2500-\u257f]*\r?$", re.MULTILINE)
+_DRAWN = (
+    "this table is drawn for people, so its cells are padded. Save it as CSV, as with \\copy TABLE to FILE csv header"
+    " in psql, or with sqlite3 -csv -header"
+)
 _as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would make an encoder for each row
 
 
@@ -67,7 +74,8 @@ class _Header(NamedTuple):
 class Table:
     """The rows of a delimited file.
 
-    Read it twice: only the first pass finds out whether a first column without a name is empty throughout.
+    Read it twice. Only the first pass finds out whether a first column without a name is empty throughout, and whether
+    the file writes empty text as ``""``. If so, its cells without anything are null.
 
     Args:
         source: the file.
@@ -85,11 +93,12 @@ class Table:
         self._remedy = remedy
         # pandas and R write their index in a first column without a name.
         self._has_index = False
+        self._has_nulls = False
         self._too_large: RowTooLargeError | None = None
 
     def rows(self, doubts: Doubts) -> Iterator[TextRow]:
         """Yield the data rows. Raises BadRequestError at the first one that is wrong or doubtful."""
-        header = self._given_header() if self._layout.columns else self._find_header()
+        header = self._given_header() if self._layout.columns else self._find_header(doubts)
         if header is None:
             return
         _check_titles(header, doubts)
@@ -135,9 +144,15 @@ class Table:
         width, folded = len(header.cells), [fold(cell) for cell in header.cells]
         surplus: tuple[int, int] | None = None  # the line and width of the first row with extra cells
         all_padded = True  # every row ends with empty extra cells: trailing delimiters, and no cell has shifted
-        for line, cells in self._records(header.delimiter).read(start=header.line or 1, spaced=header.spaced):
+        records = Records(self._source, header.delimiter, self._layout.dialect, has_nulls=self._has_nulls)
+        for line, cells in records.read(start=header.line or 1, spaced=header.spaced, doubts=doubts):
             if line == header.line or not "".join(cells).strip(_BLANK):
                 continue
+            if line == header.line + 1 and _RULE.fullmatch(header.delimiter.join(cells).replace(NULL, "")):
+                raise BadRequestError(f"line {line}: {_DRAWN}")
+            if len(cells) == 1 and _is_row_count(cells[0]):
+                cause = f"line {line}: this is psql's count of rows: remove it, or save the table with \\copy as CSV"
+                doubts.check(Doubt.TOTALS, cause, "store it as data")
             if width == 1 and cells == header.cells:
                 doubts.check(Doubt.HEADERS, f"line {line}: this row repeats the header: remove it", "store it as data")
             elif width > 1 and _repeats_header(cells, folded):
@@ -159,6 +174,7 @@ class Table:
                 )
                 doubts.check(Doubt.SHORT_ROWS, cause, "store null for missing cells")
             yield line, cells
+        self._has_nulls = records.quotes_empty_text and self._layout.dialect in (None, Dialect.STANDARD)
 
     def _given_header(self) -> _Header:
         """Return the user's columns, with the first delimiter that gives the first row as many cells."""
@@ -173,25 +189,27 @@ class Table:
                 return _Header(0, delimiter, False, names, key)
         return _Header(0, self._layout.delimiters[0], False, names, key)
 
-    def _find_header(self) -> _Header | None:
+    def _find_header(self, doubts: Doubts) -> _Header | None:
         """Return the header; None if the file is blank."""
         delimiters = self._layout.delimiters
         found = [header for delimiter in delimiters for header in self._candidates(delimiter)]
         if found:  # a lone cell may be a title that happens to be the name of the key
             best = min(found, key=lambda header: (_filled(header.cells) == 1, header.line))
-            return self._without_spaces(best) if best.spaced else best
+            return self._without_spaces(best, doubts) if best.spaced else best
         if self._too_large is not None:
             raise self._too_large
         filled = (row for delimiter in delimiters for row in self._first_records(delimiter) if _filled(row[1]))
         widest = max(filled, key=lambda row: (_filled(row[1]), -row[0]), default=None)
         if widest is None:
-            for line, cells in self._records(delimiters[0]).read():
+            for line, cells in self._records(delimiters[0]).read(doubts=doubts):
                 if _filled(cells):
                     raise BadRequestError(f"line {line}: the header is too far down: remove the empty rows above it")
             return None
         line, cells = widest
         if any("\0" in cell for cell in cells):
             raise self._source.encoding_error(line)
+        if _RULE.search(self._source.head()):
+            raise BadRequestError(f"line {line}: there is no field {self._field!r}. It seems that {_DRAWN}")
         other = "make the header the first row" if len(cells) > 1 else "name the separator with --delimiter"
         raise BadRequestError(
             f"line {line}: there is no field {self._field!r}. The columns are {name_list(cells)}:"
@@ -219,16 +237,16 @@ class Table:
             above.append(0 if cells[0].startswith(("#", "```", "sep=")) else filled)
             titles.append((line, above[-1]))
 
-    def _without_spaces(self, header: _Header) -> _Header:
+    def _without_spaces(self, header: _Header, doubts: Doubts) -> _Header:
         """Read a header like 'id, "last, first"' again: a quote counts only once the space before it is skipped."""
-        with closing(self._records(header.delimiter).read(start=header.line, spaced=True)) as records:
+        with closing(self._records(header.delimiter).read(start=header.line, spaced=True, doubts=doubts)) as records:
             _, cells = next(records)
         key = find_name(cells, self._field)
         return header._replace(spaced=False) if key is None else header._replace(cells=cells, key=key)
 
     def _first_records(self, delimiter: str) -> Iterator[tuple[int, list[str]]]:
         """Yield the rows among which the header may be, as far as *delimiter* makes sense of them."""
-        with closing(self._records(delimiter).read(strict=False)) as records:
+        with closing(self._records(delimiter).read(doubts=None)) as records:
             try:
                 yield from islice(records, HEADER_ROWS_MAX)
             except RowTooLargeError as error:
@@ -259,7 +277,7 @@ def _check_titles(header: _Header, doubts: Doubts) -> None:
 
 def _column_names(header: _Header) -> list[str]:
     """Return the names without the spaces around them, unless only those tell two columns apart."""
-    stripped = ["" if cell == NULL else cell.strip(_BLANK) for cell in header.cells]
+    stripped = [cell.strip(_BLANK) for cell in header.cells]
     counts = Counter(stripped)
     names = [name if counts[name] == 1 or not name else cell for name, cell in zip(stripped, header.cells, strict=True)]
     for name, count in Counter(names).items():
@@ -284,7 +302,7 @@ def _surplus_error(line: int, count: int, header: _Header) -> BadRequestError:
 def _key(cells: list[str], line: int, header: _Header, doubts: Doubts) -> bytes:
     key = cells[header.key] if header.key < len(cells) else ""
     bare = key.strip(_BLANK)
-    if not bare or key == NULL:
+    if not bare:
         raise BadRequestError(
             f"line {line}: the key column {excerpt(header.cells[header.key])} is empty: fill it in or remove the row"
         )
