@@ -11,10 +11,9 @@ from dynafast.cli.passwords import without_passwords
 from dynafast.copies.results import ImportReport, TableOutcome
 
 _REMARKS = {
-    "left": "left alone: the table has them, and only --as-new overwrites",
     "kept": "kept: the table has other values",
     "expired": "expired",
-    "deleted": "not brought back: they were deleted since the export",
+    "deleted": "not brought back: they were deleted",
     "removed": "others deleted",
     "failed": "failed",
 }
@@ -65,7 +64,7 @@ def print_import(report: ImportReport, *, as_json: bool, only_tables: bool) -> N
     else:
         verb = _verb(report)
         lines = [table_text(table, verb) for table in report.tables]
-        keys = _keys_text(total, verb, protected=report.protected)
+        keys = _keys_text(total, verb)
         for line in lines if only_tables and lines else [keys, *lines]:
             print_text(line)
     raise_first(failures)
@@ -84,21 +83,8 @@ def _counts(counts: Counter[str]) -> dict[str, int]:
     return {"written": counts["written"], "left": left, "deleted": deleted, "failed": counts["failed"]}
 
 
-def _keys_text(total: Counter[str], verb: str, *, protected: bool) -> str:
-    kept = total["kept"]
-    counts = _counts(total - Counter(kept=kept))
-    text = f"{count_text(counts['written'], 'key')} {verb}"
-    if total["skipped"]:
-        text += f", {total['skipped']:,} skipped: they lack the prefix"
-    if kept:
-        text += f", {kept:,} kept: the cluster has other values"
-    if counts["left"]:
-        text += f", {counts['left']:,} left alone: they have expired"
-        text += ", exist in the cluster, or were deleted there" if protected else ""
-    if counts["deleted"]:
-        text += f", {counts['deleted']:,} not brought back: they were deleted since the export"
-    if counts["failed"]:
-        text += f", {counts['failed']:,} failed"
-    if protected and (counts["left"] or counts["deleted"]):
-        text += ". --as-new brings back the exported state"
-    return text
+def _keys_text(total: Counter[str], verb: str) -> str:
+    counts = total + Counter(deleted=total["gone"])
+    remarks = _REMARKS | {"kept": "kept: the cluster has other values", "skipped": "skipped: they lack the prefix"}
+    parts = [f"{counts[outcome]:,} {remark}" for outcome, remark in remarks.items() if counts[outcome]]
+    return ", ".join([f"{count_text(total['written'], 'key')} {verb}", *parts])

@@ -155,7 +155,7 @@ def import_(
 
     An import of an export, of DynamoDB's files or of Redis writes the keys that are missing, and replaces a value only
     with --as-new. So a key that was deleted comes back, at the latest once its tombstone has been collected. If the
-    cluster has other values than DynamoDB's files or Redis, the command fails once it has written the rest.
+    cluster keeps another value or a deletion, the command fails once it has written the rest.
 
     An export changes nothing in the cluster that it comes from, unless you add --as-new. --table brings back one table
     of the DynamoDB gateway, also in its own cluster.

@@ -12,8 +12,8 @@ class TableOutcome(NamedTuple):
 
     Attributes:
         name: its name in the cluster.
-        counts: items by outcome: "written", "expired", "failed", "left" (the table had them), "deleted" (it has deleted
-            them since its own export), "kept" (it has other values), and "removed" (the backup lacks them).
+        counts: items by outcome: "written", "expired", "failed", "deleted" (the table has deleted them since its own
+            export), "kept" (it has other values), and "removed" (the backup lacks them).
         change: "created" or "deleted", if that was done to the table itself.
         failure: why it is incomplete.
     """

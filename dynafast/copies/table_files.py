@@ -129,8 +129,7 @@ class TableSource:
         if asked.as_new:
             self.mode = Mode.OVERWRITE if description is None else Mode.RESET
         else:
-            # Only an export of dynafast has a description among its files.
-            self.mode = Mode.CREATE if listing.description is None else Mode.FILL
+            self.mode = Mode.FILL
         self._table = _table_of(self.blueprint, asked.name)
         self._size = sum(file.path.stat().st_size for file in self._files) or 1
         self._done = 0.0

@@ -52,9 +52,8 @@ class Refused(ApiError):
 class Mode(Enum):
     """What a restore does to a table that exists. None deletes an item."""
 
-    COMPARE = auto()  # write nothing, and count what is missing
-    FILL = auto()  # write the items that are missing
-    CREATE = auto()  # as FILL, and tell the items that differ from those that are there already
+    COMPARE = auto()  # write nothing, and count what is missing or differs
+    FILL = auto()  # write the items that are missing, and count those that differ
     OVERWRITE = auto()  # write all items
     RESET = auto()  # write all items, and give the table its saved indexes and settings
 
@@ -159,9 +158,9 @@ class Restore:
     Attributes:
         name: the table to write.
         origin: the prefix of the saved table, by which it is recognised; None: it is from elsewhere.
-        counts: items by outcome: "written", "left" (the table has them), "kept" (it has other values), "expired" or
+        counts: items by outcome: "written" (also if the table had them), "kept" (it has other values), "expired" or
             "deleted" (only compared).
-        first_kept: the first item that was not written because the table has other values.
+        examples: the first item that was "kept", and the first that was "deleted".
         warnings: what else the user should know.
         shortfalls: what the table will lack of the saved one, although its items are written.
         created: whether `begin` has created the table.
@@ -175,7 +174,7 @@ class Restore:
     warnings: list[str] = field(default_factory=list)
     shortfalls: list[str] = field(default_factory=list)
     created: bool = False
-    first_kept: Sized | None = None
+    examples: dict[str, Sized] = field(default_factory=dict)
     table: Table = field(init=False)
     _view: str | None = None  # of the stream that the table gets once it has its items
     _present: int = 0  # items of this batch that the table had
@@ -276,9 +275,7 @@ class Restore:
     def _put(self, item: Sized) -> Operation[str]:
         def decide(old: Sized | None) -> tuple[Sized, Json]:
             self._present += old is not None
-            if old is not None and self.mode is Mode.FILL:
-                raise ConditionalCheckFailed
-            if old is not None and self.mode is Mode.CREATE and old.attributes != item.attributes:
+            if old is not None and self.mode is Mode.FILL and old.attributes != item.attributes:
                 raise ConditionalCheckFailed
             return item, {}
 
@@ -287,7 +284,9 @@ class Restore:
         if expiry is not None and expiry <= context.time():
             return "expired"
         if self.mode is Mode.COMPARE:
-            return "left" if (yield from storage.get(context, table, item.attributes)) else "deleted"
+            if (live := (yield from storage.get(context, table, item.attributes))) is None:
+                return self._leave("deleted", item)
+            return "written" if live.attributes == item.attributes else self._leave("kept", item)
         if self._expect_absent:  # then a first try without reading it is cheaper
             address = table.address(item.attributes)
             state, entries, _ = storage.plan(context, table, address, State(), item)
@@ -296,11 +295,12 @@ class Restore:
         try:
             yield from storage.change(context, table, item.attributes, decide)
         except ConditionalCheckFailed:
-            if self.mode is Mode.FILL:
-                return "left"
-            self.first_kept = self.first_kept or item
-            return "kept"
+            return self._leave("kept", item)
         return "written"
+
+    def _leave(self, outcome: str, item: Sized) -> str:
+        self.examples.setdefault(outcome, item)
+        return outcome
 
     def finish(self) -> Operation[None]:
         """Start a new stream, fill the indexes that other items are missing from, and check that the table is there."""

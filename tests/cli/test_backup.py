@@ -63,8 +63,11 @@ def test_keys_that_the_other_cluster_has_or_has_deleted_are_left_alone(
         target.put(b"key:1", b"newer", overwrite=True)
         target.put(b"key:10", b"x", overwrite=True)
         target.delete(b"key:10")
-        assert run("import", file, "--json", "--at", two).object["left"] >= 2
-        assert run("import", file, "--json", "--at", two).object["written"] == 0
+        target.put(b"key:12", b"value 12", ttl=100, overwrite=True)
+        for options, status in ([], Exit.REFUSED), ([], Exit.REFUSED), (["--accept", "existing"], 0):
+            done = run("import", file, "--json", *options, "--at", two)
+            counts = json.loads(done.out)
+            assert (done.status, counts["written"], counts["left"], counts["deleted"]) == (status, 1108, 2, 1)
         assert target.get(b"key:1").value == b"newer"
         assert not target.get(b"key:10")
         assert target.get(b"key:11").value == b"value 11"
@@ -78,11 +81,13 @@ def test_in_its_own_cluster_an_import_brings_back_nothing_unless_told(
     file = str(tmp_path / name)
     assert run("export", file, "--prefix", "key:2", "--at", one).status == 0
     with Client(one) as client:
+        assert run("import", file, "--at", one).status == 0
         client.delete(b"key:2")
-        client.put(b"key:20", b"newer", overwrite=True)
         done = run("import", file, "--at", one)
-        assert b"1 not" in done.out
-        assert b"--as-new" in done.out
+        assert (done.status, b"1 not" in done.out) == (Exit.REFUSED, True)
+        assert "has deleted 1 key, such as 'key:2'" in done.err
+        client.put(b"key:20", b"newer", overwrite=True)
+        assert "other values for 1 key, such as 'key:20'" in run("import", file, "--at", one).err
         assert run("import", file, "--key", "key", "--at", one).status != 0
         assert not client.get(b"key:2")
         assert client.get(b"key:20").value == b"newer"
@@ -105,7 +110,8 @@ def test_atomic_keys_are_exported_and_made_anew(
         source.atomic.delete(f"{prefix}299")
         target.atomic.put(f"{prefix}0", b"newer")
         assert run("export", file, "--prefix", prefix, "--json", "--at", one).object["keys"] == 300
-        counts = run("import", file, "--json", "--at", two).object
+        keep = ("import", file, "--json", "--accept", "existing")
+        counts = run(*keep, "--at", two).object
         assert (counts["failed"], counts["error"]) == (0, None)
         assert target.atomic.get(f"{prefix}0").value == (b"newer")
         assert target.atomic.get(f"{prefix}298").value == b"298"
@@ -114,15 +120,15 @@ def test_atomic_keys_are_exported_and_made_anew(
         )
         assert target.atomic.increment(f"{prefix}7") == 8
         target.atomic.delete(f"{prefix}8")
-        assert run("import", file, "--json", "--at", two).object["written"] == 0
+        assert run(*keep, "--at", two).object["written"] == 297
         assert not target.atomic.get(f"{prefix}8")
         assert run("import", file, "--json", "--as-new", "--at", two).object["written"] == 300
         assert target.atomic.get(f"{prefix}7").value == b"7"
         assert run("count", "--atomic", "--prefix", prefix, "--at", two).out == b"299\n"
         assert f"{prefix}7\n".encode() in run("scan", "--atomic", "--prefix", prefix, "--at", two).out
         source.atomic.delete(f"{prefix}5")
-        own = run("import", file, "--json", "--at", one).object
-        assert (own["written"], own["deleted"]) == (0, 1)
+        own = run(*keep, "--at", one).object
+        assert (own["written"], own["deleted"]) == (299, 1)
         assert not source.atomic.get(f"{prefix}5")
 
 
@@ -249,7 +255,7 @@ def test_lines_that_have_expired_are_left_out(clusters: tuple[str, str], run: Co
     file = tmp_path / "old.jsonl"
     file.write_text('{"key": "old", "value": "1", "expires": 1e9}\n{"key": "new", "value": "2"}\n', encoding="utf-8")
     done = run("import", str(file), "--at", clusters[1])
-    assert done.out == b"1 key written, 1 left alone: they have expired\n"
+    assert done.out == b"1 key written, 1 expired\n"
 
 
 def test_a_refused_text_file_writes_nothing(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:
@@ -277,7 +283,7 @@ def test_each_line_of_a_concatenated_export_follows_its_own_cluster(
     file = tmp_path / "mixed.jsonl"
     origins = [{"cluster": one}, {"cluster": two}, {}, {"cluster": two}]
     file.write_text("".join(json.dumps({"key": f"mix:{n}", "value": "v", **it}) + "\n" for n, it in enumerate(origins)))
-    assert run("import", str(file), "--json", "--at", clusters[1]).object["deleted"] == 2
+    assert run("import", str(file), "--json", "--accept=existing", "--at", clusters[1]).object["deleted"] == 2
     assert sorted(run("scan", "--prefix", "mix:", "--at", clusters[1]).out.split()) == [b"mix:0", b"mix:2"]
 
 
@@ -328,6 +334,9 @@ def test_a_file_that_cannot_be_written_gets_a_clear_error(
         ("a.jsonl", '{"key": "a", "value": "b", "expires": 60}', [], Exit.REFUSED, "line 1: expires must be"),
         ("a.jsonl", '{"key": "a", "values": []}', [], Exit.REFUSED, "line 1: this key has 0 values"),
         ("a.csv", "", ["--key", "id"], Exit.REFUSED, "--accept empty"),
+        ("a.jsonl", "", [], Exit.REFUSED, "--accept empty"),
+        ("a.jsonl", '{"key": "", "value": "b", "atomic": true}', [], Exit.REFUSED, "line 1: the key is empty"),
+        ("a.jsonl", '{"key": "a", "value": "b", "atomic": true, "database": 99}', [], Exit.REFUSED, "from 0 to 15"),
         ("a.jsonl", '{"key": "a", "values": ["b"]}', [], Exit.REFUSED, "must be a list of objects"),
         ("a.jsonl", "{}\n[]\n", ["--key", "id"], Exit.REFUSED, "line 1"),
         ("a.jsonl", "x\n", [], Exit.REFUSED, "line 1"),

@@ -51,7 +51,7 @@ def in_an_hour():
     ("line", "name", "remedy"),
     [
         ({"key": "k", "value": "v", "ttl": 1800}, "ttl", "--ttl"),
-        ({"key": "k", "value": "v", "atomic": True}, "atomic", "item_of"),
+        ({"key": "k", "value": "v", "database": 1}, "database", "atomic"),
         ({"key": "k", "value": "v", "item": "tea"}, "item", "item_of"),
         ({"key": "k", "value": "v", "owner": "ada"}, "owner", "--key"),
         ({"key": "k", "value": "v", "cluster": "eu"}, "cluster", "--key"),
@@ -81,7 +81,7 @@ def test_a_part_of_an_export_is_imported_only_on_request(client, run, tmp_path):
     (tmp_path / "part.jsonl").write_text(first)
     assert run("import", "part.jsonl", "--as-new", "--accept", "incomplete").out == b"1 key written\n"
     (tmp_path / "twice.jsonl").write_text((last + middle + first) * 2)
-    assert run("import", "twice.jsonl", "--as-new").status == run("import", "none.jsonl").status == 0
+    assert run("import", "twice.jsonl", "--as-new").status == run("import", "none.jsonl", "--accept=empty").status == 0
     assert len(listing(run)) == 3
 
 
@@ -92,7 +92,7 @@ def test_only_exported_lines_leave_a_newer_value_alone(client, run):
     del siblings["value"]
     write_lines(exported, siblings)
     done = run("import", "rows.jsonl")
-    assert (done.status, b"--as-new" in done.out, client.get("price").values) == (0, True, [b"newer"])
+    assert (done.status, "--as-new" in done.err, client.get("price").values) == (4, True, [b"newer"])
     assert [version.end > 0 for version in client.get("equal siblings").versions] == [True, False]
     write_lines(exported, exported | {"value": "last"})
     assert "--as-new" in run("import", "rows.jsonl", "--accept", "duplicates").err
@@ -100,6 +100,25 @@ def test_only_exported_lines_leave_a_newer_value_alone(client, run):
     assert client.get("price").values == [b"last"]
     write_lines({"key": "price", "value": "own"})
     assert (run("import", "rows.jsonl").status, client.get("price").values) == (0, [b"own"])
+
+
+def test_a_line_has_the_name_and_the_kind_of_its_key(cluster, client, run, tmp_path):
+    client.atomic.put("key", "atomic")
+    with redis.Redis.from_url(f"redis://{cluster.nodes[0].redis}/3") as other:
+        other.sadd("key", "member")
+        assert run("export", "all.jsonl", "--prefix", "key").status == 0
+        lines = [json.loads(line) for line in (tmp_path / "all.jsonl").read_text().splitlines()]
+        found = {(one["key"], one["atomic"], one.get("database"), one.get("collection")) for one in lines}
+        assert found >= {("key", True, None, None), ("key", True, 3, True)}
+        clear(run)
+        assert run("import", "all.jsonl", "--as-new").status == 0
+        assert (client.atomic.get("key").value, other.smembers("key")) == (b"atomic", {b"member"})
+
+
+def test_an_import_with_a_ttl_can_be_repeated_later(client, run):
+    client.put("earlier run", "v", ttl=HOUR_S / 2)
+    write_lines({"key": "earlier run", "value": "v", "cluster": "ab" * 16})
+    assert (run("import", "rows.jsonl", "--ttl", "1h").status, run("import", "rows.jsonl").status) == (0, 4)
 
 
 def test_a_databases_file_takes_its_dialect_and_columns(client, run, tmp_path):
@@ -144,7 +163,7 @@ def test_of_an_export_the_prefix_chooses_keys_of_every_kind(cluster, client, run
         before = listing(run)
         assert run("export", file).status == 0
         clear(run)
-        assert run("import", file, "--dry-run").out.startswith(b"0 keys at most would be written, 12 left alone")
+        assert run("import", file, "--dry-run").out.startswith(b"0 keys at most would be written")
         words = ["import", file, "--as-new", "--prefix", "a/", "--ttl", "1h"]
         assert run(*words, "--dry-run").out == b"6 keys would be written, 6 skipped: they lack the prefix\n"
         assert listing(run) == []

@@ -89,7 +89,7 @@ def test_an_export_brings_items_back(client: Client, run: Command, tmp_path: Pat
     atomic.put(b"\xfe", b"4", ttl=100)
     assert run("export", file, "--prefix", name, "--json").object["keys"] == 4
     assert (ordinary.delete_range(), atomic.delete_range()) == (2, 1)
-    assert run("import", file, "--json").object["deleted"] == 3
+    assert run("import", file, "--json", "--accept=existing").object["deleted"] == 3
     assert run("import", file, "--as-new", "--json").object["written"] == 4
     soon = pytest.approx(time.time() + 100, abs=30)
     assert [(item, it.values, it.expires) for item, it in ordinary.range()] == [

@@ -459,7 +459,7 @@ def test_an_import_keeps_fencing_tokens_and_lowers_none(run, source, target, tmp
         source.client.atomic.put(key, b"exported", fence=20)
     target.client.atomic.put(kept, b"mine"), target.client.atomic.put(higher, b"mine", fence=30)
     assert run("export", str(tmp_path / name), "--prefix", name, "--at", source.at).status == 0
-    assert run("import", str(tmp_path / name), "--at", target.at).status == 0
+    assert run("import", str(tmp_path / name), "--accept=existing", "--at", target.at).status == 0
     assert [target.client.atomic.get(key).value for key in keys] == [b"exported", b"mine", b"mine"]
     for key, fence in (new, 20), (kept, 20), (higher, 30):
         assert_fenced(target.client, key, fence)

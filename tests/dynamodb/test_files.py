@@ -395,8 +395,8 @@ def test_every_kind_of_value_survives_a_round_trip(cluster, db, description, tmp
 
     newer = ITEMS[1] | item(gk="newer")
     db.put_item(TableName="first", Item=newer)
-    for options, expected in (([], newer), (["--as-new"], ITEMS[1])):
-        assert run(cluster, "import", tmp_path / "out", "--table", "first", *options).returncode == 0
+    for options, status, expected in (([], 4, newer), (["--as-new"], 0, ITEMS[1])):
+        assert run(cluster, "import", tmp_path / "out", "--table", "first", *options).returncode == status
         assert db.get_item(TableName="first", Key=item(pk="p", sk=0))["Item"] == expected
 
 

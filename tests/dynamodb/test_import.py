@@ -74,9 +74,11 @@ def test_one_table_comes_back_beside_the_live_one_and_nothing_else_does(cluster,
         ]:
             status, text = said(run(cluster, "import", file, *options))
             assert (status, cause in text) == (4, True), text
-        for outcome in ("12 items written", "12 left alone"):
+        for _ in range(2):
             status, text = said(run(cluster, "import", file, "--table", "live", "--as", "copy"))
-            assert (status, outcome in text) == (0, True), text
+            assert (status, "12 items written" in text) == (0, True), text
+        status, text = said(run(cluster, "import", file, "--prefix", "live"))
+        assert (status, "table live has deleted 1 item" in text) == (4, True), text
         assert not client.get(b"plain")
     assert [scan(db, name) for name in ("copy", "live", "other")] == [ITEMS, ITEMS[1:], ITEMS[:1]]
 

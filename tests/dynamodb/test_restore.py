@@ -64,7 +64,7 @@ def test_a_recreated_table_keeps_its_new_items_and_only_a_fill_keeps_changed_one
     first = changed if mode is Mode.FILL else ITEMS[0]
     assert scan(shop) == [first, *ITEMS[1:], new]
     assert len(scan(shop, "colors")) == 11
-    assert counts == ({"written": 9, "left": 1} if mode is Mode.FILL else {"written": 10})
+    assert counts == ({"written": 9, "kept": 1} if mode is Mode.FILL else {"written": 10})
 
 
 def test_a_reset_brings_back_indexes_and_ttl_and_fills_them_without_a_janitor(shop):
@@ -87,7 +87,7 @@ def test_a_reset_brings_back_indexes_and_ttl_and_fills_them_without_a_janitor(sh
 
 def test_a_comparison_writes_nothing_and_fails_for_a_table_that_is_gone_or_replaced(shop):
     saved, before = export(shop), shop.memory.contents()
-    assert restore(shop, saved, Mode.COMPARE).counts == {"left": 10}
+    assert restore(shop, saved, Mode.COMPARE).counts == {"written": 10}
     assert shop.memory.contents() == before
     shop.call("DeleteTable")
     with pytest.raises(Refused, match="deleted since the export"):

@@ -3,7 +3,7 @@
 from collections.abc import Generator, Iterable, Sequence
 from hashlib import blake2b
 from io import BytesIO
-from typing import Any, Literal
+from typing import Any
 
 from dynafast._ext.client.arguments import (
     as_value,
@@ -26,10 +26,6 @@ from dynafast.protocol.limits import TTL_MAX_MS
 
 _ATOMIC_RESERVED = ATOMIC_PREFIX + RESERVED_PREFIX
 
-# An expiry travels as a TTL, so two imports of one value give it slightly different ones.
-EXPIRY_TOLERANCE_MS = 5000
-
-type Created = Restored | Literal["kept"]
 type _Saved = Sequence[tuple[bytes, Sequence[Version]]]
 
 
@@ -55,50 +51,17 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         _drop_advice(restored.values())
         return [(key, restored[key]) for key, _ in items]
 
-    def create_many(self, items: _Saved) -> Generator[Step, Any, list[tuple[bytes, Created | DynafastError]]]:
-        """Write the atomic keys that have no value, also deleted ones. The client must have heard from a node.
-
-        A key that has this very value counts as "written", so that a call can be repeated. One with another value or
-        another expiry is "kept". One whose versions have expired is "left".
-        """
+    def create_many(self, items: _Saved) -> Generator[Step, Any, list[tuple[bytes, Restored | DynafastError]]]:
+        """Write the atomic keys that have no value, also deleted ones. The client must have heard from a node."""
         live = {key: self._unexpired(versions) for key, versions in items}
         atomic = {key: versions[-1] for key, versions in live.items() if versions}
-        outcomes: dict[bytes, Created | DynafastError] = dict.fromkeys(live, "left")
-        outcomes.update((yield from self._create_atomic(atomic)))
+        outcomes = yield from self._set_atomic(atomic, replace=False)
         _drop_advice(outcomes.values())
-        return [(key, outcomes[key]) for key, _ in items]
+        return [(key, outcomes.get(key, "left")) for key, _ in items]
 
     def _unexpired(self, versions: Sequence[Version]) -> list[Version]:
         now = self._core.time
         return [version for version in versions if not version.end or to_ms(version.end - now) > 0]
-
-    def _create_atomic(
-        self, wanted: dict[bytes, Version]
-    ) -> Generator[Step, Any, dict[bytes, Created | DynafastError]]:
-        outcomes: dict[bytes, Created | DynafastError] = {}
-        outcomes.update((yield from self._set_atomic(wanted, replace=False)))
-        refused = [key for key, outcome in outcomes.items() if outcome == "left"]
-        for collections in (False, True):
-            keys = [key for key in refused if key.startswith(COLLECTION_PREFIX) == collections]
-            if not keys:
-                continue
-            states = yield from self._try_atomic(list(map(_atomic_name, keys)), None, collections=collections)
-            for key, state in zip(keys, states, strict=True):
-                if isinstance(state, DynafastError):
-                    outcomes[key] = "kept" if is_wrong_type(state) else state
-                    continue
-                value, _, end, _ = state
-                # If the value has expired or was deleted just now, the key stays "left".
-                if value is not None:
-                    outcomes[key] = "written" if self._is_same(value, end, wanted[key]) else "kept"
-        return outcomes
-
-    def _is_same(self, value: bytes, end: int, wanted: Version) -> bool:
-        """Whether a stored value is the wanted one, with about the same expiry."""
-        # A write shortens a TTL that exceeds the limit, so all expiries that are decades away count as equal.
-        latest_ms = to_ms(self._core.time) + TTL_MAX_MS // 2
-        difference_ms = min(to_ms(end), latest_ms) - min(to_ms(wanted.end), latest_ms)
-        return value == wanted.value and abs(difference_ms) <= EXPIRY_TOLERANCE_MS
 
     def _restore(
         self, items: Sequence[tuple[bytes, Sequence[Version]]], *, origin: bytes | None, replace: bool
@@ -186,7 +149,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         for stored, version in wanted.items():
             options: dict[str, object] = {} if replace else {"version": 0}
             if stored.startswith(_ATOMIC_RESERVED) and not item_start(stored):
-                # A cluster refuses this before its format switch.
+                # Only a Redis command can write a collection, or a key of another database.
                 kind = b"collection" if stored.startswith(COLLECTION_PREFIX) else b"string"
                 load = [b"LOAD", kind, version.value, b"%d" % to_ms(version.end)]
                 asked.append((_atomic_name(stored), "run", [load], options, drawn.read(16)))

@@ -48,6 +48,14 @@ class Doubts:
         )
         return self.failure(Doubt.EXISTING, cause, "keep them")
 
+    def deleted(self, owner: str, amount: str, example: str) -> BadRequestError | None:
+        """Return the `failure` of an import that has not brought back what *owner* has deleted."""
+        cause = (
+            f"{owner} has deleted {amount}, such as {example}, so they were not written."
+            " To bring them back, run the import again with --as-new"
+        )
+        return self.failure(Doubt.EXISTING, cause, "leave them deleted")
+
     def check(self, kind: Doubt, cause: str, outcome: str) -> None:
         """Raise the `failure`, if there is one."""
         if (error := self.failure(kind, cause, outcome)) is not None:

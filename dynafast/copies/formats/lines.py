@@ -5,7 +5,8 @@ A line of an export is a JSON object with ``key``, ``value``, the id of the ``cl
 values has a list ``values`` of objects with ``value`` and ``expires``, the oldest first. An atomic key may have a
 ``fence``. If it was deleted or has expired, its line has that and an empty list of ``values``.
 
-An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``.
+An item has ``item_of`` (its key) and ``item`` in the place of ``key``. An atomic key or item has ``atomic``, and a key
+of Redis may have ``database`` and ``collection``. Exports before 0.7.0 have an atomic key's stored name as its ``key``.
 
 The first line of an export has the field `BEGINS`, and the last one has `ENDS`, with the number of lines. These are not
 lines of their own, because programs expect a key or an item in every line. Exports before 0.6.0 have these fields only
@@ -23,8 +24,8 @@ from dataclasses import dataclass
 from typing import Any, TextIO
 
 from dynafast._ext.clock import from_ms, to_seconds
-from dynafast._ext.keys import split_item
 from dynafast.client.calls.items import Items
+from dynafast.client.feed.pages import names_of
 from dynafast.copies import archive
 from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.formats.extent import OBJECT_LIMIT, Limit
@@ -33,7 +34,7 @@ from dynafast.copies.formats.rows import TextRow, excerpt, find_name, name_list,
 from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.values import named, value_fields
 from dynafast.errors import BadRequestError, TooLargeError
-from dynafast.protocol import ATOMIC_PREFIX, is_uint
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, database_prefix, is_uint
 from dynafast.protocol.limits import RECORD_MAX, TTL_MAX_MS, VERSIONS_MAX_COUNT
 from dynafast.text.wording import count_text
 
@@ -45,7 +46,8 @@ EXPIRES_MIN = 10**9
 
 _REMEDIES = {
     "ttl": "give 'expires' in Unix seconds instead, or pass --ttl",
-    "atomic": "it applies only to an item, whose line has 'item_of' in the place of 'key'",
+    "database": "it applies only to a key whose line has 'atomic'",
+    "collection": "it applies only to a key whose line has 'atomic'",
     "item": "the line of an item has 'item_of' in the place of 'key'",
 }
 # mongoexport wraps an id in an object with one of these names.
@@ -140,12 +142,15 @@ class _Marks:
 
 
 def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
-    if (names := split_item(key := row.key)) is None:
-        fields = named("key", key)
-    else:
-        fields = named("item_of", names[0]) | named("item", names[1])
-        if key.startswith(ATOMIC_PREFIX):
-            fields["atomic"] = True
+    is_collection = row.key.startswith(COLLECTION_PREFIX)
+    key, item, is_atomic, database = names_of(row.state().stored_key if is_collection else row.key)
+    fields = named("key", key) if item is None else named("item_of", key) | named("item", item)
+    if is_atomic:
+        fields["atomic"] = True
+    if database:
+        fields["database"] = database
+    if is_collection:
+        fields["collection"] = True
     return fields | value_fields(row.versions) | ({"fence": row.fence} if row.fence else {}) | {"cluster": cluster}
 
 
@@ -210,12 +215,25 @@ def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
 
 def _stored_key(fields: _Fields) -> bytes:
     """Return the key of an exported line, as `Client.restore_many` takes it."""
-    if "item_of" not in fields.all and "item_of_b64" not in fields.all:
-        return _unnamed("key", fields)
-    if not isinstance(atomic := fields.get("atomic", False), bool):
-        raise TypeError("the field 'atomic' must be true or false: correct it")
-    key = Items(_unnamed("item_of", fields), atomic=atomic).wire_key(_unnamed("item", fields))
-    return ATOMIC_PREFIX + key if atomic else key
+    is_atomic = _flag("atomic", fields)
+    if "item_of" in fields.all or "item_of_b64" in fields.all:
+        key = Items(_unnamed("item_of", fields), atomic=is_atomic).wire_key(_unnamed("item", fields))
+        return ATOMIC_PREFIX + key if is_atomic else key
+    key = _unnamed("key", fields)
+    if not is_atomic:
+        return key
+    if not key:
+        raise ValueError("the key is empty: choose another key")
+    database = fields.get("database", 0)
+    if not is_uint(database) or database >= DATABASES_COUNT:
+        raise ValueError(f"the field 'database' must be a number from 0 to {DATABASES_COUNT - 1}: correct it")
+    return (COLLECTION_PREFIX if _flag("collection", fields) else ATOMIC_PREFIX) + database_prefix(database) + key
+
+
+def _flag(name: str, fields: _Fields) -> bool:
+    if not isinstance(value := fields.get(name, False), bool):
+        raise TypeError(f"the field {name!r} must be true or false: correct it")
+    return value
 
 
 def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:

@@ -16,7 +16,7 @@ from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.series import Backups
 from dynafast.copies.handoff import Coverage
 from dynafast.copies.pipeline import Meter, Pages, copy, paged
-from dynafast.copies.sink import ClusterSink
+from dynafast.copies.sink import ClusterSink, Policy
 from dynafast.copies.states import State
 from dynafast.errors import FeedGapError
 from dynafast.protocol import ATOMIC_PREFIX
@@ -215,7 +215,7 @@ def import_with_fencing_tokens(pair: Pair) -> None:
     """An import writes only the missing key, but both it and the one that the cluster has refuse a stale token."""
     pair.atomic(pair.target, b"live", b"present")
     states = [State(ATOMIC_PREFIX + key, [Version(0, 0, 0, b"", b"saved")], fence=7) for key in (b"present", KEY)]
-    job = copy(Pages(paged(states)), ClusterSink(timeout_s=10, replace=False), Meter())
+    job = copy(Pages(paged(states)), ClusterSink(timeout_s=10, policy=Policy.KEEP), Meter())
     JobProcess(job, pair.target, pair.target).wait("story")
     for key, value in (b"present", b"live"), (KEY, b"saved"):
         _expect_fenced(pair, key, 7)
