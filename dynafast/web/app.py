@@ -1,7 +1,6 @@
 """The HTTP application: its routes, and its search for the cluster's members."""
 
-import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -10,7 +9,7 @@ from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import FileResponse, JSONResponse, Response
-from starlette.routing import Mount, Route
+from starlette.routing import Mount
 from starlette.staticfiles import StaticFiles
 
 from dynafast.errors import AccessDeniedError, DynafastError
@@ -18,10 +17,14 @@ from dynafast.web import feed, keys, metrics, search
 from dynafast.web.access import Visitors
 from dynafast.web.guard import Guard
 from dynafast.web.responses import error_response, http_error_response
+from dynafast.web.routes import Options, get_route, route
 
 PAGE = Path(__file__).parent / "page"
 DISCOVERY_S = 15.0  # between two requests for the cluster's members,
 DISCOVERY_RETRY_S = 2.0  # or after one that failed. The start waits as long for the first one
+
+# A browser sends these when it loads the page again.
+_REVALIDATION = Options(headers=["If-None-Match", "If-Modified-Since"])
 
 
 async def _index(_: Request) -> Response:
@@ -65,13 +68,6 @@ async def _respond_denied(request: Request, error: Exception) -> Response:
     return await error_response(request, error)
 
 
-def _key_route(path: str, endpoint: Callable[[Request], Awaitable[Response]]) -> Route:
-    """Return a route that matches every key. By itself, Starlette's ``path`` does not match line breaks."""
-    route = Route(path, endpoint, methods=["GET", "PUT", "DELETE"])
-    route.path_regex = re.compile(route.path_regex.pattern, re.DOTALL)
-    return route
-
-
 async def _follow_members(visitors: Visitors, token: str | Callable[[], str] | None, tried: anyio.Event) -> None:
     """Keep the addresses of all members, so that no request depends on the nodes that the operator has named."""
     while True:
@@ -107,18 +103,18 @@ def make_app(
 
     app = Starlette(
         routes=[
-            Route("/", _index),
-            Route("/cluster", _cluster),
-            Route("/changes", feed.changes),
-            Route("/key", search.places),
-            Route("/key/items", search.items),
-            Route("/key/value", search.value),
-            Route("/key/versions", search.versions),
-            Route("/metrics", _metrics),
-            Route("/ready", _ready),
-            Route("/top", _top),
-            _key_route("/keys/{key:path}", keys.key),
-            _key_route("/atomic/{key:path}", keys.atomic),
+            route("/", _index, {"GET": _REVALIDATION}),
+            get_route("/cluster", _cluster, "ring"),
+            get_route("/changes", feed.changes, "prefix", "cursor", "existing", "follow"),
+            get_route("/key", search.places, "key"),
+            get_route("/key/items", search.items, "key"),
+            get_route("/key/value", search.value, "key", "id"),
+            get_route("/key/versions", search.versions, "key"),
+            get_route("/metrics", _metrics),
+            get_route("/ready", _ready),
+            get_route("/top", _top),
+            route("/keys/{key:path}", keys.key, keys.KEY_OPTIONS),
+            route("/atomic/{key:path}", keys.atomic, keys.ATOMIC_OPTIONS),
             Mount("/page", StaticFiles(directory=PAGE)),
         ],
         exception_handlers={

@@ -2,11 +2,13 @@
 
 import base64
 import re
+import time
 from urllib.parse import unquote_to_bytes
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
+from dynafast import AsyncClient
 from dynafast._ext.clock import to_seconds
 from dynafast.client.results import GetResult
 from dynafast.errors import BadContextError, BadRequestError, TooLargeError
@@ -15,11 +17,23 @@ from dynafast.text.wording import parse_duration
 from dynafast.web.access import Visitors
 from dynafast.web.queries import parameters
 from dynafast.web.responses import problem, streamed
+from dynafast.web.routes import Options
 
 CONTEXT = "Dynafast-Context"  # of a read, for the write that is to replace what was read
 _TOKEN = re.compile(r"[0-9]{1,19}")
 _ETAG = re.compile(r'(?:W/)?"([0-9]{1,19})"')
 _VALUE_HEADERS = {"Cache-Control": "no-store", "Content-Type": "application/octet-stream"}  # never shown as a page
+
+KEY_OPTIONS = {
+    "GET": Options(),
+    "PUT": Options(["ttl"], [CONTEXT]),
+    "DELETE": Options([], [CONTEXT]),
+}
+ATOMIC_OPTIONS = {
+    "GET": Options([], ["If-None-Match"]),
+    "PUT": Options(["ttl", "fence"], ["If-Match", "If-None-Match"]),
+    "DELETE": Options(["fence"], ["If-Match"]),
+}
 
 
 async def key(request: Request) -> Response:
@@ -27,14 +41,13 @@ async def key(request: Request) -> Response:
     name = _name(request, "/keys/")
     client = (await _visitors(request).view(request)).client
     context = _context(request)
-    if request.method in ("PUT", "DELETE") and ("if-match" in request.headers or "if-none-match" in request.headers):
-        raise BadRequestError("only atomic keys take a condition: use /atomic/KEY")
     if request.method == "PUT":
         value = await _body(request)
         # Without a context the value replaces whatever is there: so does a PUT of any other HTTP server.
         put = await client.put(name, value, context=context, overwrite=context is None, ttl=_ttl(request))
         return Response(status_code=204, headers=_context_header(put.context))
     if request.method == "DELETE":
+        await _refuse_body(request)
         deleted = await client.delete(name, context=context)
         return Response(status_code=204, headers=_context_header(None if deleted is None else deleted.context))
     found = await client.get(name)
@@ -45,7 +58,7 @@ async def key(request: Request) -> Response:
         return answer
     if len(found.versions) > 1:
         return streamed({"versions": versions_of(found)}, 300, headers | {"Content-Type": "application/json"})
-    return Response(found.versions[0].value, headers=headers)
+    return Response(found.versions[0].value, headers=headers | _expiry(client, found.expires))
 
 
 async def atomic(request: Request) -> Response:
@@ -67,16 +80,16 @@ async def atomic(request: Request) -> Response:
         )
         return Response(status_code=204, headers=_etag(version))
     if request.method == "DELETE":
-        if none_match is not None:
-            raise BadRequestError("the condition of a DELETE must be If-Match")
+        await _refuse_body(request)
         gone = await client.atomic.delete(name, if_version=_version(match), fence=_fence(request))
         return Response(status_code=204) if gone else problem("not-found", "the key has no value")
     found = await client.atomic.get(name)
     if found.value is None:
         return problem("not-found", "the key has no value")
+    headers = _etag(found.version) | _expiry(client, found.expires)
     if none_match == "*" or (none_match is not None and _version(none_match) == found.version):
-        return Response(status_code=304, headers=_etag(found.version))
-    return Response(found.value, headers=_VALUE_HEADERS | _etag(found.version))
+        return Response(status_code=304, headers=headers)
+    return Response(found.value, headers=_VALUE_HEADERS | headers)
 
 
 def versions_of(found: GetResult) -> list[dict[str, object]]:
@@ -115,6 +128,11 @@ async def _body(request: Request) -> bytes:
     except ClientDisconnect:
         raise BadRequestError("the connection ended before the value did") from None
     return bytes(body)
+
+
+async def _refuse_body(request: Request) -> None:
+    if await _body(request):
+        raise BadRequestError("a DELETE deletes the whole key, and takes no body: leave it out")
 
 
 def _check_size(size: int) -> None:
@@ -160,6 +178,14 @@ def _version(text: str | None) -> int | None:
     if found is None:
         raise BadRequestError(f"a condition must name one ETag of this key, got {text!r:.40}")
     return int(found[1])
+
+
+def _expiry(client: AsyncClient, expires: float | None) -> dict[str, str]:
+    """Return the headers for the expiry of a value. The TTL is always one that a PUT accepts."""
+    if expires is None:
+        return {}
+    left_s = expires - (client.cluster_time() or time.time())
+    return {"Dynafast-Expires": f"{expires:.3f}", "Dynafast-TTL": f"{max(left_s, 0.001):.3f}"}
 
 
 def _etag(version: int) -> dict[str, str]:

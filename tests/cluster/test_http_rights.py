@@ -88,7 +88,9 @@ def test_every_route_against_every_token(
 ) -> None:
     def ask(name: str, key: str) -> httpx.Response:
         headers = {"Authorization": f"Bearer {tokens[name]}"} if tokens[name] else {}
-        params = {"existing": "true", "follow": "false"} if path == "/changes" else {"key": key}
+        params = {"key": key} if path == "/key" or path.startswith("/key/") else {}
+        if path == "/changes":
+            params = {"existing": "true", "follow": "false"}
         return web.request(method, path.replace("{key:path}", key), params=params, headers=headers)
 
     with cluster.client(timeout=60) as admin:

@@ -142,6 +142,59 @@ def test_bad_requests_are_refused_with_a_reason(
 
 
 @pytest.mark.parametrize(
+    ("method", "path", "options", "reason"),
+    [
+        ("PUT", "/keys/kept?TTL=60", {}, "no parameter 'TTL': it takes only ttl"),
+        ("PUT", "/keys/kept?fence=1", {}, "no parameter 'fence'"),
+        ("PUT", "/keys/kept", {"headers": {"Dynafast-TTL": "60"}}, "it takes only Dynafast-Context"),
+        ("PUT", "/keys/kept", {"headers": {"Content-Range": "bytes 0-0/9"}}, "no header 'content-range'"),
+        ("DELETE", "/keys/kept?item=milk", {}, "no parameter 'item': leave it out. In a key, write ? as %3F"),
+        ("DELETE", "/keys/kept", {"content": b"item=milk"}, "takes no body"),
+        ("GET", "/keys/kept?r=3", {}, "no parameter 'r'"),
+        ("PUT", "/atomic/kept?if_absent=true", {}, "no parameter 'if_absent'"),
+        ("PUT", "/atomic/kept", {"headers": {"Dynafast-Context": "aaaa"}}, "no header 'dynafast-context'"),
+        ("PUT", "/atomic/kept", {"headers": [("If-Match", '"1"'), ("If-Match", '"2"')]}, "several values"),
+        ("DELETE", "/atomic/kept?ttl=60", {}, "no parameter 'ttl'"),
+        ("DELETE", "/atomic/kept", {"content": iter([b"item=milk"])}, "takes no body"),
+        ("DELETE", "/atomic/kept", {"headers": {"If-Unmodified-Since": "Mon, 01 Jan 2001 00:00:00 GMT"}}, "no header"),
+        ("GET", "/atomic/kept", {"headers": {"If-Match": '"1"'}}, "no header 'if-match'"),
+        ("GET", "/changes?prefx=a&follow=false", {}, "no parameter 'prefx'"),
+        ("GET", "/ready?atomic", {}, "no parameter 'atomic'"),
+    ],
+)
+def test_an_option_that_would_be_ignored_is_refused(http, method, path, options, reason):
+    paths = ["/keys/kept", "/atomic/kept"]
+    for kept in paths:
+        http.put(kept, content=b"before")
+    response = http.request(method, path, **options)
+    assert response.status_code == 400
+    assert reason in response.json()["error"]["message"]
+    assert [http.get(kept).content for kept in paths] == [b"before"] * 2
+
+
+def test_a_browser_can_revalidate_the_page_and_a_proxy_can_add_headers(http):
+    first = http.get("/").headers
+    again = {"If-None-Match": first["etag"], "If-Modified-Since": first["last-modified"]}
+    assert http.get("/", headers=again).status_code == 200
+    assert http.put("/keys/why%3Fnot?", headers={"X-Forwarded-For": "192.0.2.7"}).status_code == 204
+    assert http.request("DELETE", "/keys/why%3Fnot", content=iter([])).status_code == 204
+
+
+@pytest.mark.parametrize("kind", ["keys", "atomic"])
+def test_a_get_shows_the_expiry_so_that_a_put_can_keep_it(cluster, http, kind):
+    path = f"/{kind}/lease"
+    http.put(f"{path}?ttl=1h", content=b"1")
+    found = http.get(path).headers
+    http.put(path, params={"ttl": found["dynafast-ttl"]}, content=b"2")
+    with cluster.client() as client:
+        expires = (client.atomic if kind == "atomic" else client).get("lease").expires
+    assert expires == pytest.approx(float(found["dynafast-expires"]), abs=20)
+    assert expires == pytest.approx(float(http.head(path).headers["dynafast-expires"]), abs=0.001)
+    http.put(path, content=b"3")
+    assert not {"dynafast-ttl", "dynafast-expires"} & http.get(path).headers.keys()
+
+
+@pytest.mark.parametrize(
     ("host", "encrypted", "foreign"),
     [
         ("192.0.2.7:7480", False, False),
