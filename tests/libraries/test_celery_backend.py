@@ -1,0 +1,129 @@
+"""The result backend by itself: outages, settings and chords."""
+
+import time
+from unittest.mock import patch
+
+import pytest
+from celery import Celery
+from celery.app.task import Context
+from celery.canvas import Signature
+
+import dynafast
+from dynafast.client.atomic import Atomic
+from dynafast.errors import error_for
+from dynafast.testing import Cluster
+
+DAY_S = 86_400
+AT_ONCE = {"retry_policy": {"interval_max": 0.001, "interval_step": 0.001, "max_retries": 2}}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(1, partitions=4) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def backend_with(cluster, request):
+    def make(options=AT_ONCE, **settings):
+        options = options | {"global_keyprefix": request.node.name}
+        url = f"dynafast://{cluster.addresses[0]}"
+        return Celery(broker="memory://", backend=url, result_backend_transport_options=options, **settings).backend
+
+    return make
+
+
+def failing(method, *errors):
+    """Let the next calls of a method of atomic keys raise these errors."""
+    real, left = getattr(Atomic, method), list(errors)
+
+    def call(*given, **named):
+        if left:
+            raise left.pop(0)
+        return real(*given, **named)
+
+    return patch.object(Atomic, method, call)
+
+
+def test_a_result_outlasts_two_outages_with_the_default_settings(cluster, backend_with):
+    backend, node = backend_with({}), cluster.nodes[0]
+    for task in ("first", "second"):
+        node.kill()
+
+        # The backend logs each failure, so the outage ends only after one.
+        with patch("dynafast.celery._logger.warning", lambda *_: node.running or node.start()):
+            backend.mark_as_done(task, "paid")
+        assert backend.get_result(task) == "paid"
+
+
+@pytest.mark.parametrize("code", ["unavailable", "overloaded", "uncertain", "timeout", "starting"])
+def test_the_retry_policy_bounds_the_retries_unless_celery_always_retries(backend_with, code):
+    errors = [error_for(code, "not now", {})] * 3
+    with failing("put", *errors), pytest.raises(type(errors[0])):
+        backend_with().mark_as_done("task", 1)
+    backend = backend_with(result_backend_always_retry=True)
+    with failing("put", *errors):
+        backend.mark_as_done("task", 2)
+    with failing("get", errors[0]):
+        assert backend.get_result("task") == 2
+    with failing("get_many", dynafast.BulkError({b"task": errors[0]})):
+        assert backend_with(result_backend_always_retry=True).mget([b"none"]) == [None]
+
+
+@pytest.mark.parametrize("code", ["too-large", "forbidden", "unauthenticated", "bad-request"])
+def test_an_error_that_would_recur_is_not_retried(backend_with, code):
+    with failing("put", error_for(code, "never", {})), pytest.raises(dynafast.RequestError, match="never"):
+        backend_with(result_backend_always_retry=True).mark_as_done("task", 1)
+
+
+def test_a_count_is_retried_only_if_it_was_not_applied(backend_with):
+    with failing("increment", dynafast.NotReachedError("down")):
+        assert backend_with().incr(b"count") == 1
+    with failing("increment", error_for("uncertain", "perhaps", {})), pytest.raises(dynafast.WriteUncertainError):
+        backend_with().incr(b"count")
+
+
+def test_results_are_compressed_and_failures_have_their_own_expiry(cluster, backend_with):
+    backend = backend_with(result_compression="gzip", result_failure_expires=9 * DAY_S)
+    backend.mark_as_done("good", "a" * 10_000)
+    backend.mark_as_failure("bad", ValueError("no"))
+    keys = [backend.get_key_for_task(task) for task in ("good", "bad")]
+    assert backend_with().get_result("good") == "a" * 10_000
+    assert len(backend.get(keys[0])) < 1000
+    with cluster.client() as client:
+
+        def days_left():
+            return [round((client.atomic.get(key).expires - time.time()) / DAY_S) for key in keys]
+
+        assert days_left() == [1, 9]
+        for key in keys:
+            backend.expire(key, 2 * DAY_S)
+        assert days_left() == [2, 9]
+
+
+def test_a_part_of_a_chord_that_is_delivered_again_counts_once(backend_with):
+    backend = backend_with(result_chord_join_timeout=0.01)
+    body = backend.app.signature("total", task_id="body")
+    for _ in range(2):
+        backend.apply_chord(("group", [backend.app.AsyncResult(task) for task in "ab"]), body)
+        with patch.object(Signature, "delay") as callback:
+            for task, calls in [("a", 0), ("a", 0), ("b", 1), ("b", 1)]:
+                backend.mark_as_done(task, task.upper(), request=Context(id=task, group="group", chord=body))
+                assert callback.call_count == calls
+        callback.assert_called_with(["A", "B"])
+        assert backend.get_state("body") == "PENDING"
+
+
+@pytest.mark.parametrize("url", ["127.0.0.1:1/2", "127.0.0.1:1?timeout=9", "ada:secret@127.0.0.1:1", ""])
+def test_a_url_has_nothing_but_addresses(url):
+    with pytest.raises(dynafast.ConfigError, match="result_backend must be HOST:PORT") as caught:
+        _ = Celery(backend=f"dynafast://{url}").backend
+    assert "secret" not in str(caught.value)
+
+
+def test_no_option_is_ignored(cluster, backend_with):
+    with pytest.raises(dynafast.ConfigError, match="no option 'timeout'"):
+        backend_with({"timeout": 9})
+    assert backend_with({"visibility_timeout": 9}).get_state("task") == "PENDING"
+    with pytest.raises(dynafast.ConfigError, match="ca must be given"):
+        Celery(backend=f"dynafast+tls://{cluster.addresses[0]}").backend.get_state("task")
