@@ -202,6 +202,10 @@ def import_(
             source = None if s3.is_directory(path) else _source(stack.enter_context(path.open("rb")), path, encoding)
             if source is not None and source.is_export and field is not None:
                 raise click.UsageError("--key is for CSV and JSON files, and this file is an export")
+            if source is not None and source.is_export and (kind or layout or encoding):
+                raise click.UsageError(
+                    "this file is a binary export: leave out --format, --delimiter, --dialect, --columns and --encoding"
+                )
             table = None
             if source is not None and not source.is_export and table_name is None:
                 table = _table(source, kind, field, layout)

@@ -208,3 +208,11 @@ def test_tables_are_chosen_by_the_prefix_and_counted_by_a_dry_run(cluster, run):
         assert counts() == [1, 0]
     gateway.kill()
     assert run("import", "all.dynafast", "--table", "users", "--ttl", "1h").status == 2
+
+
+def test_a_binary_export_takes_no_options_of_text_files(client, run):
+    client.put("key", "value")
+    assert run("export", "all.dyn").status == 0
+    for option in (["--format", "json"], ["--columns", "key,value"], ["--encoding", "cp1252"]):
+        said = run("import", "all.dyn", *option)
+        assert (said.status, "binary export" in said.err) == (2, True)

@@ -30,10 +30,15 @@ def test_each_setting_needs_its_flag_to_be_switched_on_but_not_off():
     ):
         with pytest.raises(ClientError, match=r"not supported.*--operator-encryption"):
             backing_up.create_table(**TABLE, SSESpecification={"Enabled": True})
+        with pytest.raises(ClientError, match="no effect unless Enabled"):
+            encrypting.create_table(**TABLE, SSESpecification={"SSEType": "KMS", "KMSMasterKeyId": KEY_ARN})
         created = encrypting.create_table(**TABLE, SSESpecification={"Enabled": True})["TableDescription"]
         assert created["SSEDescription"]["KMSMasterKeyArn"].endswith(":alias/aws/dynamodb")
         with pytest.raises(ClientError, match=r"not supported.*--operator-backups"):
             recover(encrypting, PointInTimeRecoveryEnabled=True)
+
+        with pytest.raises(ClientError, match="DisassociationProtectionEnabled is not supported"):
+            encrypting.update_table(**NAME, TableClass="STANDARD", DisassociationProtectionEnabled=True)
 
         recover(backing_up, PointInTimeRecoveryEnabled=True, RecoveryPeriodInDays=7)
         for key in ("1234", KEY_ARN):

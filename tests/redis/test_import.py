@@ -254,6 +254,7 @@ def test_errors_name_the_remedy_and_not_the_password(url, cluster, capsys, monke
         ([f"redis://narrow:secret@{place}"], 4, "name a database in the URL"),
         ([f"redis://:secret@{place}/20"], 4, "out of range"),
         ([f"redis://:secret@{place}/one"], 2, "must look like"),
+        ([f"redis://:secret@{place}/1?db=2"], 2, "must look like"),
         ([f"redis://:secret/x@{place}"], 2, "Percent-encode"),
         ([f"redis://{place}#secret@{place}"], 2, "Percent-encode"),
         ([f"redis://:secret@{place}?colour=red"], 2, "must look like"),

@@ -3,7 +3,7 @@
 import socket
 from collections.abc import Sequence
 from typing import Any, Self
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import hiredis
 import redis
@@ -37,7 +37,12 @@ def connection_options(url: str, password: str | None, timeout: float) -> dict[s
         Server(options)
         parts = urlsplit(url)
         has_cut_password = "@" in parts.fragment or "@" in parts.query.partition("=")[0]
-        if not has_cut_password and ("db" in options or "path" in options or not parts.path.strip("/")):
+
+        # redis-py would take one of several databases, and ignore a path that is no number.
+        databases = parse_qs(parts.query).get("db", [])
+        if "path" not in options and parts.path.strip("/"):
+            databases.append(parts.path.strip("/"))
+        if not has_cut_password and len({int(database) for database in databases}) <= 1:
             return options
     except ValueError, TypeError, redis.RedisError:
         pass

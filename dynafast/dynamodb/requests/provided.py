@@ -15,6 +15,8 @@ RECOVERY_DAYS = 35  # Amazon's default
 def set_encryption(context: Context, description: Json, wanted: Json) -> None:
     """Record an ``SSESpecification`` in a table's description."""
     if not wanted.get("Enabled"):
+        if "Enabled" not in wanted and wanted.get("KMSMasterKeyId"):
+            raise invalid("KMSMasterKeyId has no effect unless Enabled is true")
         description.pop("SSEDescription", None)
         return
     if ENCRYPTION not in context.provided:

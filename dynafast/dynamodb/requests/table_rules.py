@@ -19,6 +19,7 @@ UNITS = ("ReadCapacityUnits", "WriteCapacityUnits")
 ON_DEMAND = "PAY_PER_REQUEST"
 _CHECKED_MAX_COUNT = 50  # more indexes are refused for their number before each is checked
 _UNSUPPORTED = (
+    "DisassociationProtectionEnabled",
     "GlobalTableSettingsReplicationMode",
     "GlobalTableSourceArn",
     "GlobalTableWitnessUpdates",
