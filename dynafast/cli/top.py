@@ -72,7 +72,8 @@ def _show_live(client: Client, prefix: bytes, limit: int | None, timeout: float)
 
 
 def _summary(report: dict[str, Any]) -> Iterator[str]:
-    yield f"{report['requests_per_s']:,.1f} requests/s on {count_text(len(report['nodes']), 'node')}"
+    where = f" in {', '.join(report['regions'])}" if report["regions"] else ""
+    yield f"{report['requests_per_s']:,.1f} requests/s on {count_text(len(report['nodes']), 'node')}{where}"
     for node, reason in report["missing"].items():
         yield f"warning: {node} is left out, since {reason}"
     if causes := report["causes"][:CAUSES_SHOWN]:

@@ -14,25 +14,28 @@ class Copy(NamedTuple):
     Attributes:
         values: the ids of the versions that have a value now.
         newest: the timestamp of the last write, even if that was a delete; 0: the node has no record.
+        expiries: each of the *values* with its expiry. A touch changes that, and keeps the id.
     """
 
     values: frozenset[object]
     newest: int
+    expiries: frozenset[tuple[object, int]]
 
 
 def copy_of(here: Mapping[str, Any], *, atomic: bool, now_s: float) -> Copy:
     """Return the copy in the field ``here`` of RING. The state of an atomic key has no write id, but a ballot."""
-    values = frozenset(
-        time if atomic else write_id
+    expiries = frozenset(
+        (time if atomic else write_id, end)
         for time, write_id, size, end in here["versions"]
         if size is not None and not 0 < to_seconds(end) <= now_s
     )
-    return Copy(values, max((time for time, *_ in here["versions"]), default=0))
+    newest = max((time for time, *_ in here["versions"]), default=0)
+    return Copy(frozenset(id for id, _ in expiries), newest, expiries)
 
 
 def fingerprint(copies: list[Copy]) -> str | None:
-    """Return a text that changes with the values in any of the copies; None if they have none."""
-    ids = sorted({repr(value) for copy in copies for value in copy.values})
+    """Return a text that changes with the values or expiries in any of the copies; None if they have none."""
+    ids = sorted({repr(value) for copy in copies for value in copy.expiries})
     return xxh3_64_hexdigest("".join(ids).encode()) if ids else None
 
 
@@ -43,6 +46,10 @@ def verdict(copy: Copy, copies: list[Copy]) -> tuple[bool, str]:
         if not copy.newest:
             return False, "has nothing yet"
         return False, "has some of the versions" if copy.values & newest.values else "has an older version"
+
+    # A touch keeps the timestamp, so we cannot tell which expiry is the later one.
+    if any(other.values == copy.values and other.expiries != copy.expiries for other in copies):
+        return False, "the replicas differ in the expiry"
     if not copy.values:
         return True, "deleted or expired" if copy.newest else "has nothing"
     versions = "version" if len(copy.values) == 1 else f"{len(copy.values)} versions"

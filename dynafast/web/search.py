@@ -4,6 +4,7 @@ The page repeats only `places`, which no node counts as a request. It asks for `
 for `items` when the user does. A *stored key* is one of any kind, under the name that it has on the nodes.
 """
 
+import re
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -18,7 +19,14 @@ from dynafast._ext.clock import to_seconds
 from dynafast._ext.keys import item_key
 from dynafast.client.kinds import counter_window_ms
 from dynafast.client.results import AtomicValue, GetResult, Version
-from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, TooLargeError, UnavailableError
+from dynafast.errors import (
+    AccessDeniedError,
+    BadRequestError,
+    DynafastError,
+    NotReachedError,
+    TooLargeError,
+    UnavailableError,
+)
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, Op, database_prefix
 from dynafast.protocol.limits import KEY_MAX
 from dynafast.security.tokens import claim
@@ -31,6 +39,12 @@ from dynafast.web.view import RESPONSE_S, Place, State, View
 
 ITEMS_SHOWN = 20
 CHARACTERS_SHOWN = 200
+
+# A binary byte can take four characters.
+BYTES_SHOWN = CHARACTERS_SHOWN // 4
+
+# A browser shows nothing for these control characters, so a value that has one counts as binary.
+_INVISIBLE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
 # The first byte of an encoded collection: see `dynafast.core.redis.value`.
 _COLLECTIONS = {b"h": "hash", b"l": "list", b"s": "set", b"z": "sorted set"}
@@ -149,6 +163,8 @@ async def _find_items(view: View, key: bytes, *, atomic: bool) -> Json | None:
         return None
     except AccessDeniedError:
         raise
+    except NotReachedError:
+        return {"atomic": atomic, "error": "no node responds"}
     except DynafastError as error:
         return {"atomic": atomic, "error": error.args[0]}
     return {
@@ -197,21 +213,30 @@ def _version(stored: bytes, version: Version, *, is_collection: bool = False) ->
 
 
 def _preview(data: bytes, stored: bytes, write_id: bytes = b"") -> Json:
-    """Return the beginning of a value, or no ``text`` if it is binary. Unless that is all, ``url`` has the whole."""
+    """Return the beginning of a value, escaped if it is binary. Unless that is the value itself, ``url`` has it."""
     text = _text(data)
-    is_whole = text is not None and len(text) <= CHARACTERS_SHOWN
+    if text is None:
+        shown = key_text(data[:BYTES_SHOWN])
+        is_whole = len(data) <= BYTES_SHOWN
+    else:
+        shown = text[:CHARACTERS_SHOWN]
+        is_whole = shown == text
     return {
         "size": len(data),
-        "text": text and text[:CHARACTERS_SHOWN],
-        "url": None if is_whole else f"key/value?{urlencode({'key': stored, 'id': write_id.hex()})}",
+        "text": shown,
+        "is_binary": text is None,
+        "is_whole": is_whole,
+        "url": None if shown == text else f"key/value?{urlencode({'key': stored, 'id': write_id.hex()})}",
     }
 
 
 def _text(data: bytes) -> str | None:
+    """Return bytes as text; None if they are binary."""
     try:
-        return data.decode()
+        text = data.decode()
     except UnicodeDecodeError:
         return None
+    return None if _INVISIBLE.search(text) else text
 
 
 def _now_s(view: View) -> float:

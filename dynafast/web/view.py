@@ -16,8 +16,8 @@ from typing import Any, NamedTuple, Self
 import anyio
 
 from dynafast import AsyncClient
-from dynafast.client.top import read_top
-from dynafast.errors import AccessDeniedError, DynafastError, NotReachedError
+from dynafast.client.top import top_of
+from dynafast.errors import AccessDeniedError, DynafastError, NotReachedError, UnavailableError
 from dynafast.protocol import NO_NODE
 from dynafast.text.hosts import by_host
 from dynafast.text.wording import availability_lines, region_text
@@ -209,23 +209,37 @@ class View:
             return self._state
 
     async def top(self) -> dict[str, Any]:
-        """Return the hot keys and slow requests. They are no part of `State`, so that no key can reach the metrics."""
+        """Return the hot keys and slow requests of all regions.
+
+        They are no part of `State`, so that no key can reach the metrics.
+        """
+        members = (await self.state()).members
         async with self._top_lock:
             if not self._top or time.monotonic() - self._top_s > FRESH_S:
-                self._top = await self.client._run(lambda call: read_top(call, limit=TOP_ROWS, timeout=RESPONSE_S))
+                self._top = await self.client._run(
+                    lambda call: top_of(call, members, limit=TOP_ROWS, timeout=RESPONSE_S)
+                )
                 self._top_s = time.monotonic()
             return self._top
 
     async def place(self, key: bytes, state: State) -> Place:
         """Return where a stored key belongs, and what the nodes have of it. Raises as `_ask_all` does.
 
-        Each region has a preference list of its own. This is that of the client's region, as long as that responds.
+        Each region has a preference list of its own. This is that of the client's region, where its reads go.
+        Raises UnavailableError if only other regions respond.
         """
-        members = state.responding() or [member for member in state.members if member["name"] in state.told]
+        members = state.responding()
         names = {member["address"]: member["name"] for member in members}
         ask = partial(self.client.ring, key)
         asked = list(names)[:PLACES_MAX]
-        found = await _ask_all(asked, ask)
+        try:
+            found = await _ask_all(asked, ask)
+        except NotReachedError as error:
+            if len(members) == len(state.told):
+                raise
+            raise UnavailableError(
+                f"region {state.cluster.get('region')} does not respond, and this dashboard reads keys only there"
+            ) from error
         first = next(iter(found.values()))
         preference = first["preference"][:PLACES_MAX]
         with suppress(NotReachedError):

@@ -1,7 +1,6 @@
 """The dashboard claims only what it knows: in outages, and of a key that is looked up. A real browser shows it."""
 
 import re
-from contextlib import closing, contextmanager
 
 import httpx
 import pytest
@@ -12,40 +11,16 @@ from dynafast.protocol.access import Level
 from dynafast.protocol.address import parse_address
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
+from tests.web.browsing import await_polls, find, opened
 from tests.web.conftest import web_of, web_process
 
 HEALTHY = ".good, #nodes .up, #ring .up, .replicas .same"
-
-expect.set_options(timeout=30_000)
-
-
-@contextmanager
-def opened(browser, url, **options):
-    """Open the page. A failure of its scripts fails the test."""
-    with closing(browser.new_context(viewport={"width": 1280, "height": 800}, **options)) as context:
-        tab = context.new_page()
-        problems = []
-        tab.on("pageerror", lambda error: problems.append(str(error)))
-        tab.goto(url)
-        yield tab
-        assert problems == []
 
 
 @pytest.fixture
 def tab(browser, page):
     with opened(browser, page) as tab:
         yield tab
-
-
-def find(tab, key):
-    tab.get_by_role("textbox", name="Key").fill(key)
-    tab.get_by_role("button", name="Find").click()
-    expect(tab.locator("#found .asked")).to_have_text(key)
-
-
-def await_polls(tab, count):
-    for _ in range(count):
-        tab.wait_for_event("response", lambda response: "/cluster?" in response.url)
 
 
 def redis_of(cluster, database=0):

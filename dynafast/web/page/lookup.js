@@ -7,20 +7,27 @@ import { elapsed, size } from "./figures.js";
 import { ask } from "./requests.js";
 import { fill, make } from "./ring.js";
 
+const ESCAPE = /\\x([0-9a-f]{2})/i;
 const PLACES = ["1st", "2nd", "3rd"];
 
 const hint = (text) => make("p", { class: "hint" }, text);
 const moment = (seconds) => new Date(seconds * 1000).toLocaleString();
 
+/** Percent-encode a key. As in the names that the page shows, \xNN stands for one byte. */
+function encodedKey(key) {
+  const parts = key.toWellFormed().split(ESCAPE);
+  return parts.map((part, i) => (i % 2 ? `%${part}` : encodeURIComponent(part))).join("");
+}
+
 /** One search for one key. All that it shows was asked for that key. */
 export class Lookup {
   constructor(key) {
     this.key = key;
-    this.query = new URLSearchParams({ key });
+    this.query = `key=${encodedKey(key)}`;
     this.places = null;
     this.refusal = null;
     this.items = null;
-    this.reads = new Map(); // query of a stored key -> its versions or a failure, and its fingerprint at that time
+    this.reads = new Map(); // query of a stored key -> its versions or a failure, its fingerprint, and the time
   }
 
   /** Forget the reads that have failed, so that the next refresh repeats them. */
@@ -43,14 +50,14 @@ export class Lookup {
     if (places.failure?.refused) this.refusal = places;
     if (!places.failure) {
       const changed = places.keys.filter(({ query, fingerprint }) => this.reads.get(query)?.fingerprint !== fingerprint);
-      await Promise.all([...changed.map((entry) => this.#read(entry)), this.items ?? this.#readItems(places.now)]);
+      await Promise.all([...changed.map((entry) => this.#read(entry, places.now)), this.items ?? this.#readItems(places.now)]);
     }
     this.places = places;
   }
 
-  async #read({ query, fingerprint }) {
+  async #read({ query, fingerprint }, now) {
     const read = fingerprint ? await ask(`key/versions?${query}`) : { versions: [] };
-    this.reads.set(query, { ...read, fingerprint });
+    this.reads.set(query, { ...read, fingerprint, time: now });
   }
 
   async #readItems(now) {
@@ -66,17 +73,22 @@ export class Lookup {
     }
     const { now, keys } = this.places;
     const entries = keys.map((entry) => {
-      const { versions = [], failure } = this.reads.get(entry.query) ?? {};
-      return { ...entry, failure, versions: versions.filter(({ expires }) => !expires || expires > now) };
+      const { versions = [], failure, time: readAt = now } = this.reads.get(entry.query) ?? {};
+
+      // Without its replicas, we know nothing of what has happened to a key since it was read.
+      const time = entry.replicas ? now : readAt;
+      return { ...entry, failure, time, versions: versions.filter(({ expires }) => !expires || expires > time) };
     });
     const kinds = this.items?.failure ? [{ error: this.items.failure.reason }] : (this.items?.kinds ?? []);
     const listed = kinds.filter((kind) => !kind.error);
     const shown = entries.filter((entry) => entry.has_record || entry.versions.length || entry.failure);
     if (!shown.length && !listed.length) shown.push(entries.at(-1));
     const isPartial = entries.some((entry) => entry.may_miss_writes);
+    const unwatched = entries.find((entry) => !entry.replicas);
     fill(element, name,
-      ...shown.flatMap((entry) => describeKey(entry, now, cluster)),
+      ...shown.flatMap((entry) => describeKey(entry, cluster)),
       ...kinds.flatMap((kind) => describeItems(kind, this.items.time, cluster)),
+      ...(unwatched ? [hint(`Atomic keys were read at ${moment(unwatched.time)}, since their replicas cannot be inspected. Find reads them again.`)] : []),
       ...(isPartial ? [hint("Too few replicas respond to be sure that this is all.")] : []));
     const framed = shown.findLast((entry) => entry.replicas);
     if (framed) return { partition: framed.partition, nodes: framed.replicas };
@@ -96,15 +108,15 @@ function titleOf({ database, versions, failure, may_miss_writes: isUnsure }) {
 }
 
 /** Return the elements that show a value: its beginning, its size and expiry, and a link to all of it. */
-function describeValue({ collection, text, url, size: bytes, expires }, now, ...notes) {
-  let content = make("code", {}, url ? `${text}…` : text);
-  if (!text) content = make("i", {}, collection ? "a Redis client can read its members" : text === null ? "binary data" : "empty");
+function describeValue({ collection, text, is_binary: isBinary, is_whole: isWhole, url, size: bytes, expires }, now, ...notes) {
+  let content = make("code", {}, isWhole ? text : `${text}…`);
+  if (!text) content = make("i", {}, collection ? "a Redis client can read its members" : "empty");
   const expiry = expires ? [`expires in ${elapsed(expires - now)}, at ${moment(expires)}`] : [];
-  const link = url ? [" · ", make("a", { href: url, target: "_blank" }, text === null ? "download" : "show all")] : [];
-  return [content, make("small", {}, [size(bytes), ...notes, ...expiry].join(" · "), ...link)];
+  const link = url ? [" · ", make("a", { href: url, target: "_blank" }, isBinary ? "download" : "show all")] : [];
+  return [content, make("small", {}, [...(isBinary ? ["binary"] : []), size(bytes), ...notes, ...expiry].join(" · "), ...link)];
 }
 
-function describeKey(entry, now, { partitions }) {
+function describeKey(entry, { partitions }) {
   const note = ({ version, written }) => (entry.database !== null && version ? `version ${version}` : `written ${moment(written)}`);
   const rows = (entry.replicas ?? []).map(({ name, level, text }, i) =>
     make("li", { class: level },
@@ -113,9 +125,9 @@ function describeKey(entry, now, { partitions }) {
       make("span", {}, text)));
   return [
     make("h3", entry.failure ? { class: "bad" } : {}, titleOf(entry)),
-    make("ul", { class: "values" }, ...entry.versions.map((version) => make("li", {}, ...describeValue(version, now, note(version))))),
+    make("ul", { class: "values" }, ...entry.versions.map((version) => make("li", {}, ...describeValue(version, entry.time, note(version))))),
     make("ol", { class: "replicas" }, ...rows),
-    hint(entry.replicas ? `The key is in partition ${entry.partition} of ${partitions}.` : "Its replicas cannot be inspected. Find reads it again."),
+    ...(entry.replicas ? [hint(`The key is in partition ${entry.partition} of ${partitions}.`)] : []),
   ];
 }
 
