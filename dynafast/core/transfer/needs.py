@@ -46,9 +46,20 @@ class Needs:
         return None
 
     def giver(self, partition: int) -> bytes | None:
-        """Return the owner that this node, a target, may ask for a seat; None if there is none."""
-        groups, own = self._cluster.seat_groups(partition), self._cluster.own.id
-        return next((owner for group in groups for owner in group.owners if group.may_give(owner, own)), None)
+        """Return the owner that this node, a target, may ask for a seat; None if there is none.
+
+        Within a region, an owner in this node's zone comes first. Otherwise, if two zones get a machine at once, one of
+        them could take the other's seat, and hold a majority until the second machine has its data.
+        """
+        cluster = self._cluster
+        entries = cluster.membership.entries
+        for group in cluster.seat_groups(partition):
+            givers = [owner for owner in group.owners if group.may_give(owner, cluster.own.id)]
+            if givers and cluster.peers[givers[0]].remote:
+                return givers[0]
+            if givers:
+                return min(givers, key=lambda owner: entries[owner].zone != cluster.own.zone)
+        return None
 
     def lost_seat(self, partition: int) -> Seat | None:
         """Return the seat that this node should claim, or None. A gift that its receiver cannot take comes first."""
