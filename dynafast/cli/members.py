@@ -206,6 +206,17 @@ def plan_weight(*, name: str, share: int, as_json: bool, at: tuple[str, ...], ti
     _show_plan(at, timeout, as_json=as_json, change="weight", name=name, weight=share)
 
 
+@plan.command("upgrade")
+@json_option
+@node_options()
+def plan_upgrade(*, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
+    """Show what will move once all members run this release.
+
+    Ask a node that runs it already. After the upgrade, this shows what has yet to move.
+    """
+    _show_plan(at, timeout, as_json=as_json, change="upgrade")
+
+
 @click.command()
 @json_option
 @node_options(timeout_s=CHECK_S)

@@ -727,8 +727,8 @@ class AsyncClient(AsyncLifecycle):
         """Return which data a change of the members would move between which nodes. Nothing is changed.
 
         Args:
-            change: "join", "leave", "remove" or "weight".
-            name: the member concerned; not for "join".
+            change: "join", "leave", "remove", "weight" or "upgrade".
+            name: the member concerned; not for "join" and "upgrade".
             weight: the weight of the new node for "join", the new weight of the member for "weight".
             zone: the zone of the new node for "join"; None: that of some member.
             at: the address of the node to ask; None: any node.

@@ -245,7 +245,7 @@ PROFILES = {
     ),
     "zones": Profile(  # the hosts of one zone of three fail together
         chance=Chance(5),
-        faults={"lose_zone": 6, "kill": 1, "clog": 1, "one_way": 1},
+        faults={"lose_zone": 6, "change_release": 2, "kill": 1, "clog": 1, "one_way": 1},
         options=OUTAGES,
         habits={"think_ms": 100, "timeout_ms": 2000},
     ),

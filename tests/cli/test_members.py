@@ -121,6 +121,7 @@ def test_weight_wait_ends_when_the_weight_is_seen_and_everyone_has_its_share(nod
         ("plan leave n1", {"change": "leave", "name": "n1"}),
         ("plan remove n1", {"change": "remove", "name": "n1"}),
         ("plan weight n1 2", {"change": "weight", "name": "n1", "weight": 2}),
+        ("plan upgrade", {"change": "upgrade"}),
     ],
 )
 def test_plan_asks_what_a_change_would_move_and_shows_it(

@@ -19,7 +19,7 @@ from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import placement
 from dynafast.core.cluster.compatibility import own_release
-from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
+from dynafast.core.cluster.entries import FIRST_VERSION, INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity, load, load_entries, save
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.connections.access import Credentials
@@ -250,7 +250,7 @@ class Cluster:
             host=host or member.name,
             status=Status.JOINING,
             generation=member.store.boot,
-            version=1,
+            version=FIRST_VERSION,
             incarnation=self.rng.randbytes(INCARNATION_SIZE),
             seats=b"",
         )

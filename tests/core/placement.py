@@ -1,7 +1,8 @@
 """Members for tests of the placement."""
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
 
 from dynafast.core.cluster.placement import Member, Placement, place
 
@@ -32,4 +33,37 @@ def digest_of_fixed_clusters() -> str:
         [node(i, weight=1 + i % 3, zone=f"zone-{i % 4}", host=f"host-{i % 11}") for i in range(13)],
     ]
     lists = [rows(place(set(members), partitions=256, replicas=3)) for members in clusters]
+    return hashlib.sha256(repr(lists).encode()).hexdigest()[:16]
+
+
+def machines(zones: Sequence[Sequence[int]], workers: int = 1) -> list[Member]:
+    """Return the members of a cluster, given the weights of each zone's machines."""
+    hosts = [(f"zone-{zone}", weight) for zone, weights in enumerate(zones) for weight in weights]
+    return [
+        node(number * workers + worker, weight=weight, zone=zone, host=f"host-{number}")
+        for number, (zone, weight) in enumerate(hosts)
+        for worker in range(workers)
+    ]
+
+
+def even_clusters() -> Iterator[tuple[list[Member], int]]:
+    """Yield the members and N of clusters without zones, or with zones of equal weight."""
+    for zones, weights, workers, replicas in product(
+        (1, 2, 3, 4), [(1,), (1, 1, 1), (3, 1), (5, 2, 1, 1)], (1, 2), (2, 3, 5)
+    ):
+        yield machines([weights] * zones, workers), replicas
+    for zones, replicas in product([[(2,), (1, 1), (1, 1)], [(6,), (3, 3), (2, 2, 2), (5, 1)]], (1, 2, 3)):
+        yield machines(zones), replicas
+
+
+def uneven_clusters() -> Iterator[tuple[list[Member], int]]:
+    """Yield the members and N of clusters whose zones differ."""
+    for sizes, weight, replicas in product(
+        [(2, 1, 1), (4, 3, 3), (7, 1), (5, 2, 1, 1), (1, 1, 5)], (1, 4), (2, 3, 4, 5)
+    ):
+        yield machines([[weight, *[1] * (size - 1)] for size in sizes], workers=1 + replicas % 2), replicas
+
+
+def digest_of(clusters: Iterable[tuple[list[Member], int]]) -> str:
+    lists = [rows(place(members, partitions=64, replicas=replicas)) for members, replicas in clusters]
     return hashlib.sha256(repr(lists).encode()).hexdigest()[:16]

@@ -693,7 +693,9 @@ def test_dead_members_that_share_no_partition_are_replaceable():
 def test_status_warns_of_hosts_that_share_an_address():
     cluster = Cluster(3)
     entries = [member.node.cluster.own for member in cluster.members[1:]]
-    moved = [replace(entry, address=f"192.0.2.1:{port}", version=9) for port, entry in enumerate(entries, 1)]
+    moved = [
+        replace(entry, address=f"192.0.2.1:{port}", version=entry.version + 1) for port, entry in enumerate(entries, 1)
+    ]
     cluster.members[0].node.cluster.learn(moved)
     [warning] = ask(cluster, 0, Op.STATUS, None)[2]["cluster"]["warnings"]
     assert warning.startswith("hosts n1, n2 share the address 192.0.2.1.")

@@ -18,7 +18,16 @@ from hypothesis import strategies as st
 
 from dynafast.core.cluster.placement import Member, Placement, place
 from dynafast.errors import ConfigError
-from tests.core.placement import digest_of_fixed_clusters, node, nodes, rows
+from tests.core.placement import (
+    digest_of,
+    digest_of_fixed_clusters,
+    even_clusters,
+    machines,
+    node,
+    nodes,
+    rows,
+    uneven_clusters,
+)
 
 Q, N = 1024, 3
 LOAD_MAX = 1.08
@@ -34,24 +43,35 @@ def loads(placement: Placement, replicas: int = N) -> Counter[bytes]:
     return Counter(member.id for row in targets(placement, replicas) for member in row)
 
 
+def zones_of(members: Sequence[Member]) -> dict[str, str]:
+    """Return the zone of each host, which is that of its first node."""
+    return {member.host: member.zone for member in sorted(members, key=lambda member: member.id, reverse=True)}
+
+
+def zone_limit(members: Sequence[Member], replicas: int) -> int:
+    """Deal the replicas to the zones like cards, while a zone has a host left, and return the largest hand."""
+    sizes = Counter(zones_of(members).values()).values()
+    return sorted(card for size in sizes for card in range(1, size + 1))[:replicas][-1]
+
+
 def fair_shares(members: Sequence[Member], partitions: int, replicas: int) -> dict[bytes, Fraction]:
-    """Return each member's replicas by weight; a host holds at most one of each partition, the rest goes on."""
+    """Return each member's replicas: hosts fill at the rate of their weights, until they or their zones are full."""
+    zone_of = zones_of(members)
+    limit = zone_limit(members, replicas)
     weights: Counter[str] = Counter()
     for member in members:
         weights[member.host] += member.weight
-    full: set[str] = set()
-    left = min(replicas, len(weights))
+    held = dict.fromkeys(weights, Fraction(0))
+    groups = [([host], 1) for host in weights] + [(list(weights), min(replicas, len(weights)))]
+    groups += [([host for host in weights if zone_of[host] == zone], limit) for zone in set(zone_of.values())]
     while True:
-        rest = sum(weight for host, weight in weights.items() if host not in full)
-        more = {h for h, w in weights.items() if h not in full and w * (left - len(full)) >= rest}
-        if not more:
-            break
-        full |= more
-    shares = {}
-    for member in members:
-        of_host = Fraction(1) if member.host in full else Fraction(weights[member.host] * (left - len(full)), rest)
-        shares[member.id] = of_host * partitions * Fraction(member.weight, weights[member.host])
-    return shares
+        rests = [(hosts, most - sum(held[host] for host in hosts)) for hosts, most in groups]
+        filling = weights.keys() - {host for hosts, rest in rests if not rest for host in hosts}
+        if not filling:
+            return {it.id: held[it.host] * partitions * Fraction(it.weight, weights[it.host]) for it in members}
+        step = min(rest / rate for hosts, rest in rests if (rate := sum(weights[host] for host in filling & {*hosts})))
+        for host in filling:
+            held[host] += step * weights[host]
 
 
 @cache
@@ -80,9 +100,7 @@ def check(placement: Placement, partitions: int, replicas: int) -> None:
     """Assert what holds for every membership, however odd."""
     members = placement.members
     hosts = {member.host for member in members}
-    zone_of = {}
-    for member in members:
-        zone_of.setdefault(member.host, member.zone)
+    zone_of = zones_of(members)
     wanted = min(replicas, len(hosts))
     due = fair_shares(members, partitions, replicas)
     weight = sum(member.weight for member in members)
@@ -93,6 +111,7 @@ def check(placement: Placement, partitions: int, replicas: int) -> None:
     for row in rows(placement):
         assert Counter(members[i].host for i in row) == Counter(hosts)  # every host, once
         held = Counter(zone_of[members[i].host] for i in row[:wanted])
+        assert max(held.values()) <= zone_limit(members, replicas)
         if all(share <= partitions for share in zone_due.values()):
             assert max(held.values()) == 1
             if len(zone_due) > wanted:
@@ -170,37 +189,55 @@ def test_node_too_heavy_to_be_served_holds_every_partition_and_is_named() -> Non
 
 
 @pytest.mark.parametrize(
-    ("layout", "distinct", "warned"),
+    ("sizes", "replicas", "most", "is_warned"),
     [
-        ("aabbcc", 3, False),
-        ("abcdef", 3, False),
-        ("aaabbbccc", 3, False),
-        ("aaabbcc", 3, True),  # a weighs 9/7 replicas of every partition: not all can be in three zones
-        ("aaaabbbbccc", 3, True),
-        ("a" * 13 + "b" * 13 + "c" * 12, 3, False),  # c's nodes hold 5.6 % more, so that all are
-        ("aabb", 2, True),  # two zones for three replicas: one in each at least
-        ("aaaa", 1, False),  # zones are not in use
-        ("aaaaaaab", 2, True),
+        ((2, 2, 2), 3, 1, False),
+        ((2, 1, 1), 3, 1, False),
+        ((4, 4, 3), 3, 1, False),
+        ((9, 1, 1, 1), 3, 1, False),
+        ((7, 1), 2, 1, False),
+        ((7, 1), 3, 2, True),
+        ((2, 2), 3, 2, True),
+        ((6, 1, 1), 4, 2, True),
+        ((8, 2, 1), 5, 2, False),
+        ((1, 1, 5), 5, 3, True),  # the first two zones have no further hosts
+        ((4,), 3, 3, False),  # zones are not in use
     ],
 )
-def test_zones_are_as_distinct_as_weights_allow(layout: str, distinct: int, *, warned: bool) -> None:
-    members = [node(i, zone=zone) for i, zone in enumerate(layout)]
-    placement = place(members, partitions=Q, replicas=N)
-    check(placement, Q, N)
-    spread = Counter(len({member.zone for member in row}) for row in targets(placement))
-    assert bool(placement.warnings) == warned
-    assert max(spread) == distinct
-    if not warned:
-        assert set(spread) == {distinct}
+def test_zones_outrank_weights(sizes: tuple[int, ...], replicas: int, most: int, *, is_warned: bool) -> None:
+    placement = place(machines([[1] * size for size in sizes]), partitions=Q, replicas=replicas)
+    check(placement, Q, replicas)
+    held = [Counter(member.zone for member in row) for row in targets(placement, replicas)]
+    assert max(max(zones.values()) for zones in held) == most
+    warning = f"holds {most} of the {replicas} replicas of some partitions, so its loss leaves them no majority"
+    assert [one.endswith(warning) for one in placement.warnings] == [True] * is_warned
 
 
-def test_zones_that_cannot_be_distinct_everywhere_are_so_almost_everywhere() -> None:
-    """Zone a should hold 1.2 of each partition's replicas; the others take some of the excess, within 8 %."""
-    members = [node(i, zone=zone) for i, zone in enumerate("aaaabbbccc")]
+def test_weights_divide_the_data_within_a_zone_and_a_lone_machine_holds_all_of_it() -> None:
+    members = machines([(3, 1), (1, 1), (1,)], workers=2)
     placement = place(members, partitions=Q, replicas=N)
-    together = sum(len({member.zone for member in row}) < N for row in targets(placement))
-    assert 0 < together <= 0.2 * Q
-    assert "zone a has 40 % of the usable weight, so it holds several replicas" in placement.warnings[0]
+    held = loads(placement)
+    shares = [3 / 8, 3 / 8, 1 / 8, 1 / 8, 1 / 4, 1 / 4, 1 / 4, 1 / 4, 1 / 2, 1 / 2]
+    assert [held[member.id] / Q for member in members] == pytest.approx(shares, rel=0.08)
+    assert placement.notes == ("host host-4 holds all the data, since zone zone-2 has no other host",)
+
+
+def test_a_machine_that_joins_one_of_three_zones_moves_data_only_there() -> None:
+    before = nodes(8, zones=3)
+    after = (*before, node(100, zone="zone-0"))
+    changed = replica_places(after, Q, N) ^ replica_places(tuple(before), Q, N)
+    assert {member.zone for member in after if member.id in {id for _, id in changed}} == {"zone-0"}
+
+
+def test_clusters_without_zones_or_with_equal_ones_keep_the_lists_of_0_6_0() -> None:
+    """That release has computed the digest."""
+    assert digest_of(even_clusters()) == "3a41f6cc9e2ab59b"
+
+
+def test_beside_a_member_of_0_6_0_unequal_zones_keep_its_lists() -> None:
+    """That release has computed the digest."""
+    beside = [([replace(it, is_beside_0_6=True) for it in members], n) for members, n in uneven_clusters()]
+    assert digest_of(beside) == "c44ddbe51e0cf232" != digest_of(uneven_clusters())
 
 
 def test_nodes_of_one_host_share_its_load_and_never_a_partition() -> None:
@@ -295,7 +332,7 @@ def test_lists_are_the_same_in_every_process_and_version() -> None:
         capture_output=True,
         text=True,
     )
-    assert out.stdout.strip() == digest_of_fixed_clusters() == "646daf1d9d39292f"
+    assert out.stdout.strip() == digest_of_fixed_clusters() == "4409fa19cd859ac3"
 
 
 @pytest.mark.parametrize(

@@ -52,19 +52,54 @@ def test_plan_of_a_join_counts_what_the_new_node_gets() -> None:
 
 
 @pytest.mark.slow
-def test_plan_of_a_join_warns_if_the_new_node_makes_its_zone_too_heavy() -> None:
-    stage = ScenarioCluster(nodes=6, zones=3, partitions=64)
+def test_plan_of_a_join_names_the_machines_that_are_alone_in_their_zones() -> None:
+    stage = ScenarioCluster(nodes=3, zones=3, partitions=16)
     stage.begin()
 
     def planned(**zone: str) -> Any:
         return stage.ok(stage.hosts[0], Op.PLAN, {"change": "join", "weight": 1, **zone})
 
-    for zone in ("z0", "z1", "z2"):
-        [warning] = planned(zone=zone)["warnings"]
-        assert warning.startswith(f"zone {zone} has 43 % of the usable weight")
+    assert planned(zone="z0")["warnings"] == [
+        "host n1 holds all the data, since zone z1 has no other host",
+        "host n2 holds all the data, since zone z2 has no other host",
+    ]
+    assert [move["from"] for move in planned(zone="z0")["moves"]] == ["n0"]
     assert planned(zone="another")["warnings"] == []
     assert "pass --zone" in planned()["warnings"][0]
     assert plan(Cluster(3), change="join", weight=1)["warnings"] == []
+
+
+@pytest.mark.parametrize("how", ["upgrade", "leave", "remove"])
+def test_plan_shows_what_moves_when_the_last_member_of_0_6_0_goes(how: str) -> None:
+    stage = ScenarioCluster(nodes=5, zones=3, partitions=32)
+    stage.begin()
+    asked, *_, last = stage.hosts
+    last.runs_0_6 = True
+    stage.restart(last)
+    stage.rest()
+
+    def places() -> set[tuple[str, int]]:
+        return {(host.name, seat.partition) for host in stage.hosts for seat in host.node.cluster.own_seats()}
+
+    assert asked.node.cluster.warnings[0].endswith("as long as any member runs release 0.6.0")
+    before = places()
+    planned = stage.ok(asked, Op.PLAN, {"change": how} | ({} if how == "upgrade" else {"name": last.name}))
+    if how == "upgrade":
+        last.runs_0_6 = False
+        stage.restart(last)
+    elif how == "leave":
+        stage.leave(last, at=asked)
+        stage.until(lambda: last not in stage.hosts, "the node has left")
+    else:
+        stage.bury(last, at=asked, after_s=10)
+    stage.rest()
+    found = Counter[str]()
+    for move in planned["moves"]:
+        found[move["to"]] += move["partitions"]
+    assert found == Counter(name for name, _ in places() - before) != Counter()
+    assert planned["warnings"][-1] == "host n2 holds all the data, since zone z2 has no other host"
+    assert asked.node.cluster.warnings == ()
+    assert stage.ok(asked, Op.PLAN, {"change": "upgrade"})["moves"] == []
 
 
 @pytest.mark.parametrize(
@@ -73,6 +108,7 @@ def test_plan_of_a_join_warns_if_the_new_node_makes_its_zone_too_heavy() -> None
         ({"change": "join", "weight": 1, "zone": "a b"}, "bad-request"),
         ({"change": "leave", "name": "n1", "zone": "z"}, "bad-request"),
         ({"change": "leave", "name": "n9"}, "unknown-node"),
+        ({"change": "upgrade", "name": "n1"}, "bad-request"),
         ({"change": "grow"}, "bad-request"),
         ({"change": "join", "weight": 0}, "bad-request"),
         ({"change": "join", "weight": 1, "name": "x"}, "bad-request"),

@@ -17,7 +17,7 @@ def seed_beside(*addresses):
     cluster = Cluster(1 + len(addresses))
     seed, *others = cluster.members
     moved = [
-        replace(other.node.cluster.own, address=address, version=9)
+        replace(other.node.cluster.own, address=address, version=other.node.cluster.own.version + 1)
         for other, address in zip(others, addresses, strict=True)
     ]
     seed.node.cluster.learn(moved)

@@ -197,8 +197,7 @@ def test_disasters(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     page = Page("disasters.md")
     with Machines(tmp_path / "old") as machines, Machines(tmp_path / "new") as rebuilt:
-        # Zone c must stay the lightest when it gains a worker, or m1 would not have every partition.
-        for options in ("m1 --zone a --weight 3", "m2 --zone b --weight 3", "m3 --zone c", "m4 --zone c"):
+        for options in ("m1 --zone a", "m2 --zone b", "m3 --zone c", "m4 --zone c"):
             machines.serve(f"dynafast serve --workers 2 --name {options}")
         before = filled(machines)
         with under_load(machines, "zone"):

@@ -11,6 +11,7 @@ from dynafast.sim.bugs.patches import ACTIVE, Bug
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.registry import bugs, catch, injected, play, scenarios
 from dynafast.sim.run import simulate
+from tests.sim.seeds import seeds_that_draw
 
 NAMES = [name for name, scenario in scenarios().items() if scenario.cluster_type.workload != "dynamodb"]
 
@@ -45,6 +46,13 @@ def test_random_runs_catch_a_bug_without_its_scenario(name):
     runs = (simulate(seed, ops=400, bugs=[name]) for seed in range(1, 30))
     caught = next(run for run in runs if run.violation is not None and bugs()[name].explains(run.violation))
     assert simulate(caught.seed, ops=400).violation is None
+
+
+def test_drawn_seeds_find_that_weights_outrank_zones():
+    """CI runs the first hundred seeds, of which some spread five machines over three distant zones."""
+    seed = next(seeds_that_draw(lambda options: options.distance_ms and options.replicas == 3))
+    assert seed <= 100
+    assert simulate(seed, ops=300, bugs=["weights-outrank-zones"]).violation.invariant == "zone-margin"
 
 
 @pytest.mark.compiled_bugs

@@ -4,12 +4,14 @@ Placement is a pure function of the members, so a plan computes it for the membe
 nothing. The id of a new node is not known before it joins. So the plan for a join uses an id of its own: the real join
 moves about as many partitions, but not the same ones.
 
+The plan of an upgrade compares today's seats with this release's placement. So it also shows what is left of that move.
+
 With regions, a plan also says how many failed hosts each kind of key survives, before and after the change.
 With a primary region, it says when the voting seats move.
 """
 
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
 from typing import NamedTuple
@@ -18,11 +20,18 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Ops, RequestHandler
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.cluster.placement import Member
-from dynafast.core.cluster.regions import place_regions, seated_members, voting_target, zone_problem
+from dynafast.core.cluster.regions import (
+    Placements,
+    members_to_place,
+    place_regions,
+    seated_members,
+    voting_target,
+    zone_problem,
+)
 from dynafast.core.cluster.tolerance import Tolerance, tolerance_of
 from dynafast.core.membership.names import former_node, node_named, unknown_node
 from dynafast.errors import BadRequestError, RefusedError
-from dynafast.protocol import Status, messages
+from dynafast.protocol import messages
 from dynafast.storage.interface import Space
 from dynafast.text.wording import count_text, size_text
 
@@ -41,11 +50,7 @@ class Planner(RequestHandler):
 
     def _receive(self, connection: Connection, id: int, request: messages.Plan) -> None:
         cluster = self.cluster
-        entries = cluster.members()
-        members = [
-            Member(id=entry.id, weight=entry.weight, zone=entry.zone, host=entry.host)
-            for entry in [entry for entry in entries if entry.status is not Status.LEAVING] or entries
-        ]
+        members = list(members_to_place(cluster.members()))
         asked = self._changed(members, request.change)
         notes = _assumptions(request.change, asked)
         voting = cluster.voting_regions()
@@ -57,7 +62,8 @@ class Planner(RequestHandler):
             notes.append(f"the primary region, {cluster.facts.primary}, serves nothing until it has {needed}")
         survived = _survived(tolerance_of(members, cluster.facts), tolerance_of(after, cluster.facts), cluster.facts)
         holders = [set(cluster.seats.holders(partition)) for partition in range(cluster.facts.partitions)]
-        compare = partial(_compare, members, after, holders, cluster.facts)
+        before = None if request.change.change == "upgrade" else members
+        compare = partial(_compare, before, after, holders, cluster.facts)
         self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, notes, survived)))
 
     def _changed(self, members: list[Member], change: messages.PlannedChange) -> list[Member]:
@@ -72,19 +78,18 @@ class Planner(RequestHandler):
             return [*members, Member(id=_NEW, weight=change.weight, zone=zone, host=_NEW_HOST)]
         if change.change in ("leave", "remove") and change.name and not (change.weight or change.zone):
             ids = self._ids(change.name)
-            after = [member for member in members if member.id not in ids]
-            if not after:
+            others = [entry for entry in self.cluster.members() if entry.id not in ids]
+            if all(member.id in ids for member in members):
                 raise RefusedError(f"{change.name} is the only member", {"name": change.name}, code="too-few-hosts")
-            return after
+            return list(members_to_place(others))
         if change.change == "weight" and change.name and change.weight and not change.zone:
             ids = self._ids(change.name)
-            return [
-                Member(id=it.id, weight=change.weight if it.id in ids else it.weight, zone=it.zone, host=it.host)
-                for it in members
-            ]
+            return [replace(member, weight=change.weight) if member.id in ids else member for member in members]
+        if change.change == "upgrade" and not (change.name or change.weight or change.zone):
+            return [replace(member, is_beside_0_6=False) for member in members]
         raise BadRequestError(
-            "a plan must be {change: join, weight} with an optional zone, {change: leave | remove, name} or "
-            "{change: weight, name, weight}"
+            "a plan must be {change: join, weight} with an optional zone, {change: leave | remove, name}, "
+            "{change: weight, name, weight} or {change: upgrade}"
         )
 
     def _ids(self, name: str) -> list[bytes]:
@@ -206,7 +211,7 @@ class _Moves:
 
     Attributes:
         staying: the members afterwards.
-        warnings: those of their placement.
+        warnings: the warnings and notes of their placement.
         counts: by (node that gives its copy up, or None if no node does; node that gets a copy).
         held: by the node that serves them now.
         received, dropped: by node. These include what an unfinished earlier change has yet to move.
@@ -241,17 +246,25 @@ def _voting_news(
     return [f"{news}, so atomic requests of other regions would then wait for {facts.regions[target]}"]
 
 
-def _compare(before: list[Member], after: list[Member], holders: list[set[bytes]], facts: ClusterFacts) -> _Moves:
+def _compare(
+    before: list[Member] | None, after: list[Member], holders: list[set[bytes]], facts: ClusterFacts
+) -> _Moves:
     """Count the differences between the placements of two sets of members. *holders* serve each partition now.
 
+    If *before* is None, the *holders* take the place of its targets.
     This can take seconds if there are many partitions, so it runs in a thread (`Computations`).
     """
-    old, new = place_regions(before, facts), place_regions(after, facts)
-    moves = _Moves(frozenset(member.id for member in after), new.warnings)
+
+    def targets_in(placements: Placements, partition: int) -> list[list[bytes]]:
+        return [ids[: facts.local_replicas] for ids in placements.preferences(partition)]
+
+    old = None if before is None else place_regions(before, facts)
+    new = place_regions(after, facts)
+    regions = [{member.id for member in region.members} if region else set() for region in new.regions]
+    moves = _Moves(frozenset(member.id for member in after), new.warnings + new.notes)
     for partition, serving in enumerate(holders):
-        held, wanted = (
-            [ids[: facts.local_replicas] for ids in placements.preferences(partition)] for placements in (old, new)
-        )
+        held = [sorted(serving & region) for region in regions] if old is None else targets_in(old, partition)
+        wanted = targets_in(new, partition)
         having, targets = set(chain(*held)), set(chain(*wanted))
         for was, will_be in zip(held, wanted, strict=True):
             gone = [id for id in was if id not in targets]

@@ -3,6 +3,7 @@
 * `entries`: one entry for each member, which gossip merges.
 * `versions`: what the version of an entry counts.
 * `placement`: computes the targets of each partition from the members.
+* `placement_0_6`: the shares that apply while a member runs release 0.6.0.
 * `regions`: places each region by itself, and says who keeps the seats that a region cannot hold.
 * `seats`: which nodes serve each partition now.
 * `sources`: from which of them a node should copy.

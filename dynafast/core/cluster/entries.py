@@ -24,6 +24,10 @@ INCARNATION_SIZE = 8
 # it, so such a removal wins over any other.
 LOSS_GENERATION = 2**62
 
+# The version of a start's first entry. Release 0.6.0 begins each start at 1, and never gets this far. So an entry
+# shows which release has written it, even if a node of 0.6.0 has passed it on, which would drop a field of its own.
+FIRST_VERSION = 2**62 + 1
+
 Digest = tuple[int, int]  # generation, version
 
 
@@ -101,6 +105,7 @@ class Entry:
         address: where the node takes connections, ``HOST:PORT``.
         generation: grows with every start of the node. See also `LOSS_GENERATION`.
         version: counts changes and milestones since that start (`dynafast.core.cluster.versions`).
+            It begins at `FIRST_VERSION`.
         seats: the seats that the node serves or has given away, as `dynafast.core.cluster.seats.pack` writes them.
         incarnation: 8 random bytes, drawn at every start.
         earlier: the starts before this one, as the data directory had them.
@@ -143,6 +148,11 @@ class Entry:
     def member(self) -> bool:
         """Whether the node belongs to the cluster: it has neither left nor been removed."""
         return self.status not in GONE
+
+    @property
+    def is_of_0_6(self) -> bool:
+        """Whether the node's last start ran release 0.6.0, or an earlier one."""
+        return self.version < FIRST_VERSION
 
     def to_wire(self) -> dict[str, object]:
         """Return the map that is sent to other nodes and stored."""
@@ -188,8 +198,9 @@ def started_again(last: Entry, incarnation: bytes, **changes: object) -> Entry:
         PeerProtocolError: a change is of the wrong type.
     """
     earlier = [*last.earlier, Earlier(last.generation, last.version, last.incarnation)][-EARLIER_MAX:]
-    start = Start(generation=last.generation + 1, version=1, incarnation=incarnation, earlier=tuple(earlier))
-    return Entry.from_wire({**last.to_wire(), **changes, "version": 1, **start.to_wire()})
+    generation = last.generation + 1
+    start = Start(generation=generation, version=FIRST_VERSION, incarnation=incarnation, earlier=tuple(earlier))
+    return Entry.from_wire({**last.to_wire(), **changes, "version": start.version, **start.to_wire()})
 
 
 def arrived_at_host(entry: Entry, others: Iterable[Entry]) -> Entry:

@@ -6,11 +6,14 @@ leader, and nothing to agree on. Source: Dynamo (SOSP 2007), section 6.2, strate
 `place` keeps these rules; an earlier rule takes precedence over a later one:
 
 1. The first N nodes of a list are on distinct hosts.
-2. They are in distinct zones as far as the weights allow: always if no zone weighs more than one replica per partition.
-3. Each member holds its share of the replicas by weight, at most 8 % more. The tolerance has three parts: that of
-   `_bounds`, one for distinct zones (`_zone_shares`), and one for chance (`_eased`).
+2. A zone has at most ceil(N / zones) of them. If the others have too few hosts for that, it has as few as possible.
+3. Within these limits, each member holds its share of the replicas by weight, at most 8 % more. The tolerance has two
+   parts: that of `_bounds`, and one for chance (`_eased`).
 4. Each member comes first in its share of the lists by weight, rounded down or up, or at worst one list off that.
 5. A change of the members moves little more data than it must. The tolerance of rule 3 makes that possible.
+
+For example, three zones have 2, 1 and 1 equal hosts, and N is 3. Each zone holds one replica of every partition. So the
+hosts of the first zone hold half of the data each, and the other two hold all of it.
 
 Partitions choose zones, then hosts within each zone, then nodes on each host, each time by
 `dynafast._ext.data.placement.spread`. All numbers are integers or fractions until they are ranked there.
@@ -18,6 +21,7 @@ Partitions choose zones, then hosts within each zone, then nodes on each host, e
 May not: know how members are found, which of them respond, or which nodes serve a partition today.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
@@ -27,10 +31,10 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.placement import Ranks, arrange, spread
 from dynafast._ext.data.ring import Ring, equal_tokens
+from dynafast.core.cluster.placement_0_6 import stretched
 from dynafast.errors import ConfigError, InvariantViolation
 from dynafast.protocol.limits import REPLICAS_MAX_COUNT
 
-_STRETCH = Fraction(106, 100)  # how much a share may grow for the sake of distinct zones
 _CHANCE = Fraction(1, 20)  # how much of a zone's share may be left to chance, so that a join moves less data
 _LOAD_MAX = Fraction(108, 100)  # the largest load over the fair load, with all tolerances together
 
@@ -44,12 +48,14 @@ class Member:
         weight: the node's capacity, an integer of at least 1; only ratios matter.
         zone: the zone, whose nodes may fail together. A partition's replicas are in distinct zones as far as possible.
         host: the machine that the node runs on. Members with the same label count as one host.
+        is_beside_0_6: whether any member of its cluster runs release 0.6.0, whose placement lacks rule 2.
     """
 
     id: bytes
     weight: int
     zone: str
     host: str
+    is_beside_0_6: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,11 +66,13 @@ class Placement:
         members: sorted by id.
         ring: one token per partition. Its rows are indexes into `members`, one for every host, the targets first.
         warnings: sentences that say what the weights, zones and hosts did not allow.
+        notes: sentences that name the hosts which hold all the data for the sake of their zone.
     """
 
     members: tuple[Member, ...]
     ring: Ring
     warnings: tuple[str, ...]
+    notes: tuple[str, ...]
 
 
 def place(members: Collection[Member], *, partitions: int, replicas: int) -> Placement:
@@ -90,8 +98,15 @@ def place(members: Collection[Member], *, partitions: int, replicas: int) -> Pla
     if targets < replicas:
         counted = "1 host" if len(hosts) == 1 else f"{len(hosts)} hosts"
         warnings.append(f"{counted} for {replicas} replicas: every partition has only {targets}")
-    fair = _fair_shares(hosts, targets, warnings)
-    shares = _zone_shares(hosts, fair, targets, warnings)
+    warnings += _heavy_hosts(hosts, targets)
+    is_beside_0_6 = any(member.is_beside_0_6 for member in ordered)
+    if is_beside_0_6:
+        fair = _host_shares(hosts, targets)
+        shares = stretched([host.zone for host in hosts], fair) or _eased(hosts, fair, targets)
+    else:
+        fair = _fair_shares(hosts, targets)
+        shares = _eased(hosts, fair, targets)
+    warnings += _heavy_zones(hosts, shares, targets, is_beside_0_6=is_beside_0_6)
     for last in (False, True):
         # With tolerances, a small member can get fewer replicas than it is due first places. In that case, the second
         # pass computes everything again without tolerances.
@@ -105,7 +120,8 @@ def place(members: Collection[Member], *, partitions: int, replicas: int) -> Pla
     host_of, zone_of = _labels(ordered, hosts)
     loads = [float(node.share) for node in nodes]
     rows = arrange(firsts, cells, ranks=[node.ranks for node in nodes], shares=loads, hosts=host_of, zones=zone_of)
-    return Placement(members=ordered, ring=Ring(equal_tokens(partitions), rows), warnings=tuple(warnings))
+    ring = Ring(equal_tokens(partitions), rows)
+    return Placement(members=ordered, ring=ring, warnings=tuple(warnings), notes=_full_hosts(hosts, shares, targets))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,69 +176,59 @@ def _hosts(ordered: Sequence[Member], warnings: list[str]) -> list[_Host]:
     return hosts
 
 
-def _fair_shares(hosts: Sequence[_Host], targets: int, warnings: list[str]) -> list[Fraction]:
-    """Return how many replicas per partition each host should hold by its weight.
+def _zone_limit(hosts: Sequence[_Host], targets: int) -> int:
+    """Return how many replicas of a partition one zone may hold: the lowest number that leaves each of them a host."""
+    sizes = Counter(host.zone for host in hosts).values()
+    return next(limit for limit in range(1, targets + 1) if sum(min(limit, size) for size in sizes) >= targets)
 
-    That is one at most: a heavier host leaves the rest to the others.
+
+def _fair_shares(hosts: Sequence[_Host], targets: int) -> list[Fraction]:
+    """Return how many replicas per partition each host should hold.
+
+    The shares follow the weights. A zone that would exceed its limit gets just that, and leaves the rest to the others.
+    """
+    limit = _zone_limit(hosts, targets)
+    shares: dict[_Host, Fraction] = {}
+    free = list(hosts)
+    left = targets
+    while True:
+        by_weight = _host_shares(free, left)
+        heavy = [zone for zone, total in _zone_totals(free, by_weight).items() if total > limit]
+        if not heavy:
+            shares.update(zip(free, by_weight, strict=True))
+            return [shares[host] for host in hosts]
+        for zone in heavy:
+            of_zone = [host for host in free if host.zone == zone]
+            shares.update(zip(of_zone, _host_shares(of_zone, limit), strict=True))
+        free = [host for host in free if host.zone not in heavy]
+        left -= limit * len(heavy)
+
+
+def _host_shares(hosts: Sequence[_Host], replicas: int) -> list[Fraction]:
+    """Divide so many *replicas* per partition among *hosts* by their weights.
+
+    A host gets one at most: a heavier host leaves the rest to the others.
     """
     shares = [Fraction(0)] * len(hosts)
-    left, weight = targets, sum(host.weight for host in hosts)
-    whole = weight
+    left = replicas
+    weight = sum(host.weight for host in hosts)
     for index in sorted(range(len(hosts)), key=lambda i: -hosts[i].weight):
         host = hosts[index]
         shares[index] = min(Fraction(1), Fraction(left * host.weight, weight))
-        if targets * host.weight > whole:
-            warnings.append(
-                f"host {host.label} has {100 * host.weight / whole:.0f} % of the weight, "
-                "but can hold only one replica of each partition"
-            )
         if shares[index] == 1:
             left -= 1
             weight -= host.weight
     return shares
 
 
-def _zone_shares(hosts: Sequence[_Host], fair: Sequence[Fraction], targets: int, warnings: list[str]) -> list[Fraction]:
-    """Return *fair*, with shares moved from heavy zones to light ones, within limits, so that more zones are distinct.
-
-    A heavy zone has more than one replica per partition by weight, a light one less than one. If nothing can be moved,
-    the result is that of `_eased`.
-    """
+def _zone_totals(hosts: Sequence[_Host], shares: Sequence[Fraction]) -> dict[str, Fraction]:
     totals: dict[str, Fraction] = {}
-    for host, share in zip(hosts, fair, strict=True):
+    for host, share in zip(hosts, shares, strict=True):
         totals[host.zone] = totals.get(host.zone, Fraction(0)) + share
-    growth = [
-        min(Fraction(1), share * _STRETCH) - share if totals[host.zone] < 1 else Fraction(0)
-        for host, share in zip(hosts, fair, strict=True)
-    ]
-    headroom = dict.fromkeys(totals, Fraction(0))
-    for host, more in zip(hosts, growth, strict=True):
-        headroom[host.zone] += more
-    # A host at its limit of one has fewer replicas than its weight asks for, and gives none away. The other hosts of a
-    # heavy zone give up to half of theirs.
-    spare = dict.fromkeys(totals, Fraction(0))
-    for host, share in zip(hosts, fair, strict=True):
-        spare[host.zone] += share if share < 1 else 0
-    taking = {zone: min(headroom[zone], max(Fraction(0), 1 - totals[zone])) for zone in totals}
-    giving = {zone: min(spare[zone] / 2, max(Fraction(0), totals[zone] - 1)) for zone in totals}
-    taken, given = sum(taking.values(), Fraction(0)), sum(giving.values(), Fraction(0))
-    moved = min(taken, given)
-    _warn_of_zones(totals, targets, moved, warnings)
-    if not moved:
-        return _eased(hosts, fair, totals, targets)
-    shares = []
-    for host, share, more in zip(hosts, fair, growth, strict=True):
-        if giving[host.zone] and share < 1:
-            share -= share * giving[host.zone] / spare[host.zone] * moved / given
-        elif more:
-            share += more * taking[host.zone] / headroom[host.zone] * moved / taken
-        shares.append(share)
-    return shares
+    return totals
 
 
-def _eased(
-    hosts: Sequence[_Host], shares: Sequence[Fraction], totals: dict[str, Fraction], targets: int
-) -> list[Fraction]:
+def _eased(hosts: Sequence[_Host], shares: Sequence[Fraction], targets: int) -> list[Fraction]:
     """Return *shares*, with those of light zones moved a little towards what a random choice would give them.
 
     A light zone has less than one replica per partition, and a partition takes at most one of its hosts. So the hosts
@@ -231,6 +237,7 @@ def _eased(
     have to take further partitions, besides those that the new host takes. So up to 5 % of the share is left to chance
     (less if the zone has few hosts). A join then moves up to a fifth less data.
     """
+    totals = _zone_totals(hosts, shares)
     low, high = dict(totals), dict(totals)
     for zone, total in totals.items():
         if total < 1:
@@ -270,18 +277,39 @@ def _missed(rate: Fraction) -> Fraction:
     return Fraction(left, one)
 
 
-def _warn_of_zones(totals: dict[str, Fraction], targets: int, moved: Fraction, warnings: list[str]) -> None:
-    if len(totals) == 1:
-        return  # zones are not in use
-    if len(totals) < targets:
-        warnings.append(f"{len(totals)} zones for {targets} replicas: some zones hold several replicas of a partition")
-    distinct = sum((min(total, Fraction(1)) for total in totals.values()), Fraction(0)) + moved
-    if distinct < min(len(totals), targets):
-        heavy = max(sorted(totals), key=lambda zone: totals[zone])
-        warnings.append(
-            f"zone {heavy} has {float(100 * totals[heavy] / targets):.0f} % of the usable weight, so it holds "
-            f"several replicas of some partitions; a partition spans {float(distinct):.2f} zones on average"
-        )
+def _heavy_hosts(hosts: Sequence[_Host], targets: int) -> list[str]:
+    """Return a warning for each host whose weight asks for more than one replica per partition."""
+    whole = sum(host.weight for host in hosts)
+    return [
+        f"host {host.label} has {100 * host.weight / whole:.0f} % of the weight, "
+        "but can hold only one replica of each partition"
+        for host in sorted(hosts, key=lambda host: -host.weight)
+        if targets * host.weight > whole
+    ]
+
+
+def _heavy_zones(hosts: Sequence[_Host], shares: Sequence[Fraction], targets: int, *, is_beside_0_6: bool) -> list[str]:
+    """Return a warning if one of several zones holds so many replicas that the others are no majority."""
+    totals = _zone_totals(hosts, shares)
+    heaviest = max(sorted(totals), key=lambda zone: totals[zone])
+    held = ceil(totals[heaviest])
+    if len(totals) == 1 or held == 1 or 2 * held < targets:
+        return []
+    warning = f"zone {heaviest} holds {held} of the {targets} replicas of some partitions"
+    if is_beside_0_6 and held > _zone_limit(hosts, targets):
+        return [f"{warning}, as long as any member runs release 0.6.0"]
+    return [f"{warning}, so its loss leaves them no majority"]
+
+
+def _full_hosts(hosts: Sequence[_Host], shares: Sequence[Fraction], targets: int) -> tuple[str, ...]:
+    """Return a note for each zone whose hosts all hold every partition, although there are more hosts than replicas."""
+    notes = []
+    for zone, total in sorted(_zone_totals(hosts, shares).items()):
+        labels = [host.label for host in hosts if host.zone == zone]
+        if total == len(labels) and len(hosts) > targets:
+            holders = f"host {labels[0]} holds" if total == 1 else f"hosts {', '.join(labels)} each hold"
+            notes.append(f"{holders} all the data, since zone {zone} has no other host")
+    return tuple(notes)
 
 
 def _tree(

@@ -23,7 +23,7 @@ from typing import Any
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
-from dynafast.core.cluster.entries import Entry, Start
+from dynafast.core.cluster.entries import FIRST_VERSION, Entry, Start
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Status, messages
@@ -125,7 +125,7 @@ class Incarnations(BackgroundTask):
         Otherwise each further start on the copy would add itself to the earlier starts in the entry. After
         `EARLIER_MAX` of them the copy could not be recognised any more.
         """
-        if self.cluster.ended in ("stale", "copy") and self.cluster.own.version == 1:
+        if self.cluster.ended in ("stale", "copy") and self.cluster.own.version == FIRST_VERSION:
             batch = Batch()
             identity.put_entries(batch, [self.cluster.before])
             self.cluster.write(batch)

@@ -54,7 +54,7 @@ class Check(Request[Map]):
 class PlannedChange(Struct, forbid_unknown_fields=True):
     """A change of the members. A field that it lacks is empty or 0."""
 
-    change: Literal["join", "leave", "remove", "weight"]
+    change: Literal["join", "leave", "remove", "weight", "upgrade"]
     name: Label = ""
     weight: Annotated[int, Meta(ge=1, le=limits.WEIGHT_MAX)] = 0
     zone: Label = ""

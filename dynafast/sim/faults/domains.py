@@ -1,10 +1,13 @@
-"""The loss of a failure domain: all workers of a host, or all hosts of a zone, stop at the same moment."""
+"""The loss of a failure domain: all workers of a host, or all hosts of a zone, stop at the same moment.
+
+A change of release is here too, since it moves replicas between unequal zones.
+"""
 
 from functools import partial
 from random import Random
 
 from dynafast.sim.faults.budget import Budget
-from dynafast.sim.faults.failures import a_host, a_while
+from dynafast.sim.faults.failures import a_host, a_while, may_go_down
 from dynafast.sim.faults.operators import enter
 from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.faults.restarts import keep_apart
@@ -99,3 +102,14 @@ def _replace_host(sim: SimulatedCluster, heirs: dict[Host, Host]) -> None:
                 enter(sim, heir, node.name, change=node)
 
     Joiner(first, [seed.address for seed in sim.hosts], done, replace_host=dead.label)
+
+
+@fault("domains", Frequency.ONLY_NAMED)
+def change_release(sim: SimulatedCluster, rng: Random) -> str:
+    """Upgrade the node that runs release 0.6.0, or else roll one back. Either switches the rule of the placement."""
+    assume(may_go_down(sim))
+    host = next((host for host in sim.hosts if host.runs_0_6), None) or a_host(sim, rng)
+    assume(host.awake)
+    host.runs_0_6 = not host.runs_0_6
+    host.running.stop(partial(sim.heal_later, a_while(rng), partial(sim.restart, host)))
+    return f"{host.name} {'back' if host.runs_0_6 else 'forward'}"

@@ -3,7 +3,6 @@
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from math import lcm
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
@@ -265,15 +264,12 @@ class SimulatedCluster:
         return host
 
     def _locate(self, host: Host, number: int) -> None:
-        """Give a new node its host label and its zone. The first nodes get weights that make all zones equal."""
-        workers, zones, nodes = self.options.workers, self.options.zones, self.options.nodes
+        """Give a new node its host label and its zone. Hosts take the zones in turn, so these are mostly unequal."""
+        workers, zones = self.options.workers, self.options.zones
         if number % workers:
             host.label, host.zone = self.every_host[-1].label, self.every_host[-1].zone
         elif zones > 1:
             host.zone = f"z{number // workers % zones}"
-        if number < nodes:
-            sizes = Counter(other // workers % zones for other in range(nodes))
-            host.weight *= lcm(*sizes.values()) // sizes[number // workers % zones]
 
     def make_heir(self, dead: Host) -> Host:
         """Do as `make_host`, for the replacement of a node. It has the same weight, host label and zone."""

@@ -1,5 +1,6 @@
 """Scenarios of nodes that cannot know by themselves whether they still belong: after a restart, and on a snapshot."""
 
+from dynafast.core.cluster.entries import FIRST_VERSION
 from dynafast.core.cluster.versions import MILESTONE
 from dynafast.protocol import Op
 from dynafast.sim.checks.availability import AvailabilityWatch
@@ -102,7 +103,8 @@ def snapshot_before_a_collection_on_full_disks(cluster: ScenarioCluster) -> None
 def _snapshot_before_a_collection(cluster: ScenarioCluster, *, is_full: bool = False) -> None:
     host = cluster.holders(KEY)[1]
     seen = cluster.put(host, KEY, b"private", w=3)
-    cluster.as_soon_as(lambda: host.node.cluster.published.version >= MILESTONE, "the node has told of the write")
+    first_milestone = FIRST_VERSION + MILESTONE
+    cluster.as_soon_as(lambda: host.node.cluster.published.version >= first_milestone, "the node has told of the write")
     copy = host.disk.copy()
     cluster.put(host, KEY, None, seen, w=3)
     for one in cluster.hosts:
