@@ -1,7 +1,8 @@
 """The releases of dynafast, and how a test gets one of them to run.
 
 A release is built from the history of the repository into ``build/releases``, and stays there until ``make clean``. It
-uses the packages of the present environment. Run this module to build all releases ahead of the tests.
+uses the packages of the present environment, and the compiled modules that it has in common with this checkout.
+Run this module to build all releases ahead of the tests.
 """
 
 import fcntl
@@ -19,7 +20,7 @@ import pytest
 from dynafast.testing import COMMAND
 
 # The releases that this one serves with, each with its commit, since a tag may not travel with the repository.
-RELEASES = {"0.5.0": "6ef522a0f6783a7b9517b7691a1880907b41b20f"}
+RELEASES = {"0.6.0": "68e9b57635d4958e48c58727bc7a2bab42e0ca03"}
 
 ROOT = Path(__file__).resolve().parents[2]
 SAVED = Path(__file__).with_name("saved")
@@ -72,15 +73,12 @@ def _extract(name: str, commit: str, folder: Path) -> None:
 
 
 def _compile(folder: Path) -> None:
-    setup = folder / "setup.py"
-    # Of the debug build, only the lack of optimisation is wanted. Its symbols and its checks cost time.
-    setup.write_text(
-        setup.read_text().replace('["-O0", "-g"]', '["-O0", "-g0"]').replace('check": DEBUG', 'check": False')
-    )
+    # With the usual flags and the same cache, only the modules that have changed since the release are compiled.
+    cache = ROOT / (os.environ.get("DYNAFAST_BUILD_CACHE") or "build/modules")
     done = subprocess.run(
         [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"],
         cwd=folder,
-        env={**os.environ, "DYNAFAST_DEBUG": "1"},  # compiles in half of the time
+        env={**os.environ, "DYNAFAST_BUILD_CACHE": str(cache), "DYNAFAST_BENCH": "0"},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,

@@ -18,6 +18,7 @@ import redis
 import dynafast
 from dynafast.testing import Cluster
 
+RELEASE = tuple(map(int, dynafast.__version__.split(".")[:2]))
 FIFTY_YEARS_S = 50 * 365 * 24 * 3600
 
 
@@ -50,6 +51,14 @@ def write_atomic(client: dynafast.Client) -> dict[bytes, bytes | None]:
     client.atomic.put(b"deleted", b"x")
     client.atomic.delete(b"deleted")
     return {b"name": b"Ada", b"counter": b"41", b"deleted": None}
+
+
+def write_fences(client: dynafast.Client) -> dict[bytes, int]:
+    """Write atomic keys with fencing tokens, of which one is then deleted. Return the token of each."""
+    client.atomic.put(b"fenced", b"x", fence=7)
+    client.atomic.put(b"fenced and deleted", b"x", fence=8)
+    client.atomic.delete(b"fenced and deleted", fence=9)
+    return {b"fenced": 7, b"fenced and deleted": 9}
 
 
 def write_items(client: dynafast.Client) -> dict[bytes, dict[bytes, bytes]]:
@@ -130,6 +139,7 @@ def save(target: Path) -> None:
             values |= write(client, b"wal/")
             atomic = write_atomic(client) if hasattr(client, "atomic") else {}
             items = write_items(client) if hasattr(client, "sorted_map") else {}
+            fences = write_fences(client) if RELEASE >= (0, 6) else {}
             put = client.put(b"saved", b"seen")
             got = client.get(b"saved")
             client.put(b"saved", b"unseen")
@@ -142,11 +152,13 @@ def save(target: Path) -> None:
             subprocess.run([*export, target / "export.dynafast"], check=True)
             if dynafast.__version__ != "0.1.0":  # which has one format
                 subprocess.run([*export, "--format", "jsonl", target / "export.jsonl"], check=True)
+        if RELEASE >= (0, 6):
+            subprocess.run([*export, "--table", "blobs", target / "table"], check=True)
         node.kill()  # the last writes stay in the write-ahead log
         with tarfile.open(target / "data.tar.xz", "w:xz") as archive:
             archive.add(node.folder / "data", "data", filter=anonymous)
     (target / "results.pickle").write_bytes(pickle.dumps({"get": got, "put": put}))
-    expected = {"values": values, "atomic": atomic, "items": items, "tables": tables}
+    expected = {"values": values, "atomic": atomic, "items": items, "tables": tables, "fences": fences}
     (target / "expected.pickle.xz").write_bytes(lzma.compress(pickle.dumps(expected)))
 
 

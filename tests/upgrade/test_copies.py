@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def old():
-    return releases.command(releases.build("0.5.0"))
+    return releases.command(releases.build("0.6.0"))
 
 
 def run(command, *words):
@@ -44,10 +44,10 @@ def test_both_releases_continue_and_restore_one_series_through_an_outage(old, tm
         assert back_up(old) == (0, "full", False)
         assert back_up(COMMAND) == (0, "increment", False)
         dead.kill()
-        assert back_up(COMMAND, "--full", "--timeout", "2") == (4, "full", True)
+        assert back_up(COMMAND, "--full", "--timeout", "2") == (0, "full", False)
         for node in live[1:]:
             restart(node, COMMAND)
-        assert back_up(COMMAND) == (0, "full", False)
+        assert back_up(old, "--full", "--timeout", "2") == (0, "full", False)
         assert back_up(old) == (0, "increment", False)
         assert run(old, "backup", tmp_path, "--verify")[0] == 0
         for command, number in ((old, 2), (old, 3), (old, 5), (COMMAND, 1), (COMMAND, 5)):

@@ -8,10 +8,10 @@ from tests.dynamodb.gateway import check_scans_of_a_small_table
 from tests.upgrade import releases
 
 
-def test_a_scan_asks_no_node_of_0_5_0_for_empty_shards():
+def test_a_scan_of_a_small_table_finds_every_item():
     cluster = Cluster(1, durability="interval")
     current = cluster.command
-    cluster.command = releases.command(releases.build("0.5.0"))
+    cluster.command = releases.command(releases.build("0.6.0"))
     with cluster:
         cluster.command = current
         check_scans_of_a_small_table(boto3.client("dynamodb", **cluster.dynamodb().boto3_options))

@@ -32,6 +32,10 @@ def assert_holds_all(client: dynafast.Client, commit: Path) -> None:
     if items := expected(commit).get("items"):
         assert dict(client.sorted_map(b"cart").items()) == items[b"cart"]
         assert dict(client.atomic.sorted_map(b"seats").items()) == items[b"seats"]
+    for key, fence in expected(commit).get("fences", {}).items():
+        with pytest.raises(dynafast.RefusedError, match="fenc"):
+            client.atomic.put(key, b"late", fence=fence - 1)
+        client.atomic.put(key, b"in time", fence=fence)
 
 
 def assert_has_tables(cluster: Cluster, commit: Path) -> None:
@@ -96,3 +100,21 @@ def test_a_saved_export_imports_whole(export: Path) -> None:
         assert "warning" not in imported.stderr
         assert_holds_all(client, export.parent)
         assert_has_tables(cluster, export.parent)
+
+
+@pytest.mark.parametrize("name", ["export.dynafast", "export.jsonl"])
+def test_a_saved_export_without_its_end_mark_is_refused(name: str, tmp_path: Path) -> None:
+    whole = (SAVED / "0.6.0" / name).read_bytes()
+    (tmp_path / name).write_bytes(whole[: whole.rindex(b"\n", 0, -1) + 1] if name.endswith("l") else whole[:-1])
+    with Cluster(1, partitions=8) as cluster:
+        imported = run(cluster, "import", tmp_path / name)
+    assert imported.returncode != 0
+    assert "--accept incomplete" in imported.stderr
+
+
+def test_a_saved_export_of_a_table_imports_whole() -> None:
+    with Cluster(1, partitions=8) as cluster:
+        imported = run(cluster, "import", SAVED / "0.6.0" / "table", "--table", "blobs")
+        assert imported.returncode == 0, imported.stderr
+        db = boto3.client("dynamodb", **cluster.dynamodb().boto3_options)
+        assert db.scan(TableName="blobs")["Items"] == expected(SAVED / "0.6.0")["tables"]["blobs"]

@@ -1,16 +1,12 @@
-"""Clusters in the data formats 2, 3 and 4 open whole, by either way that the manual gives."""
+"""Clusters in the data formats 2, 3 and 4 open whole."""
 
 import lzma
-import os
 import pickle
-import subprocess
 import tarfile
 
 import pytest
 
-from dynafast import RefusedError
-from dynafast.protocol import RESERVED_PREFIX
-from dynafast.testing import COMMAND, Cluster
+from dynafast.testing import COMMAND
 from tests.upgrade import releases
 from tests.upgrade.machines import Machines
 from tests.upgrade.releases import SAVED
@@ -53,53 +49,7 @@ def test_a_stopped_cluster_converts_itself_and_can_be_rolled_back(data_format, t
         expected["values"] |= {b"hidden": [b"update"], b"diverged": [b"overwrite"]}
         expected["items"].setdefault(b"cart", {})[b"new"] = b"item"
         assert_holds_all(machines, expected)
-        if data_format == 2:  # 0.5.0 would look for its items at other positions, unless both entries are stored
+        if data_format == 2:  # one rollback is enough, since all of them have the same format by now
             assert [machine.stop() for machine in machines.all] == [0, 0, 0]
-            machines.start(releases.command(releases.build("0.5.0")))
+            machines.start(releases.command(releases.build("0.6.0")))
             assert_holds_all(machines, expected)
-
-
-def test_a_node_does_not_start_beside_an_earlier_format_until_0_5_0_has_switched_it(tmp_path):
-    machines, expected = unpacked(3, tmp_path)
-    old = releases.command(releases.build("0.5.0"))
-    with machines:
-        with_workers, *others = machines.all
-        machines.start(old, *others)
-        machines.launch(COMMAND, with_workers)
-        with with_workers.process as process:
-            assert process.wait(EXIT_S) == 2
-        assert "node b still runs in an earlier data format. Either run dynafast upgrade" in with_workers.log
-        machines.start(old, with_workers)
-        machines.wait_until_clean()
-        with machines.client() as client:
-            with pytest.raises(RefusedError, match=r"runs release 0\.5\.0"):
-                client.upgrade()
-            assert client.status()["format"] == 3
-        variables = os.environ | releases.environment(releases.build("0.5.0"))
-        variables |= {"DYNAFAST_CA": machines.tls["ca"], "DYNAFAST_TOKEN": machines.tls["token"]}
-        upgrade = [*COMMAND[:-1], "upgrade", "--at", machines.addresses()[0]]
-        subprocess.run(upgrade, env=variables, timeout=EXIT_S, check=True)
-        assert with_workers.stop() == 0
-        machines.start(COMMAND, with_workers)
-        assert_holds_all(machines, expected)
-
-
-def test_a_reserved_key_is_named_and_0_5_0_can_still_delete_it(tmp_path):
-    with tarfile.open(SAVED / "94c77b2" / "data.tar.xz") as archive:
-        archive.extractall(tmp_path / "n1", filter="data")
-    cluster = Cluster(1, partitions=8, folder=tmp_path)
-    cluster.command = releases.command(releases.build("0.5.0"))
-    with cluster, cluster.client() as client:
-        [node], key = cluster.nodes, RESERVED_PREFIX + b"mine"
-        client.put(key, b"value")
-        node.stop()
-        serve = [*COMMAND, "--data", node.folder / "data", "--listen", "127.0.0.1:0"]
-        refused = subprocess.run(serve, capture_output=True, text=True, timeout=EXIT_S, check=False)
-        assert (refused.returncode, f"the key {key!r} has a prefix" in refused.stderr) == (2, True), refused.stderr
-        node.start()
-        assert client.get(key).value == b"value"
-        client.delete(key)
-        node.stop()
-        node.command = COMMAND
-        node.start()
-        assert (client.status()["format"], client.get(b"sst/2").value) == (5, b"value 2")

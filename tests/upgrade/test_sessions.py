@@ -1,4 +1,4 @@
-"""Stored web sessions of each format still load, and the web servers of 0.5.0 share sessions with today's."""
+"""Stored web sessions of each format still load, and the web servers of 0.6.0 share sessions with today's."""
 
 import json
 import os
@@ -27,7 +27,7 @@ def restored(name):
         yield saved, serve
 
 
-@pytest.mark.parametrize("name", ["cb20809b", "0.5.0"])
+@pytest.mark.parametrize("name", ["cb20809b", "0.5.0", "0.6.0"])
 def test_saved_sessions_stand_ins_and_markers_load(caplog, name):
     with restored(name) as (saved, serve):
         for framework, cookies in saved["browsers"].items():
@@ -39,8 +39,9 @@ def test_saved_sessions_stand_ins_and_markers_load(caplog, name):
     assert "cannot be decoded" not in caplog.text
 
 
-def test_saved_ids_that_are_linked_load_and_end_together():
-    with restored("0.5.0") as (saved, serve):
+@pytest.mark.parametrize("name", ["0.5.0", "0.6.0"])
+def test_saved_ids_that_are_linked_load_and_end_together(name):
+    with restored(name) as (saved, serve):
         linked = saved["linked"]
         old, new = linked["to use"]
         assert serve("django", old)[0] == DJANGO_USER
@@ -68,7 +69,7 @@ def earlier_web_server(directory, addresses):
 
 
 def test_web_servers_of_both_versions_share_sessions():
-    directory = releases.build("0.5.0")
+    directory = releases.build("0.6.0")
     with (
         Cluster(3, partitions=8) as cluster,
         earlier_web_server(directory, cluster.addresses) as old,

@@ -10,34 +10,16 @@ from tests.upgrade.log_fields import log_fields, losses
 from tests.upgrade.releases import SAVED
 from tests.upgrade.surface import breaks, describe, signature_of
 
-LAST_RELEASE = SAVED / "0.5.0"
+LAST_RELEASE = SAVED / "0.6.0"
 
 # The names that have gone or changed on purpose. The changelog tells users of each what to do.
 INTENDED_BREAKS = {
-    # The manual has these words, but not these methods of tuples.
-    *(f"dynafast.{kind}.{name}" for kind in ("GetResult", "PutResult") for name in ("count", "index")),
-    # These were former names.
-    "dynafast sim --broken-rules",
-    *(f"dynafast {command} --keys" for command in ("serve", "init", "web", "dynamodb")),
-    # An option that takes one value may not be repeated.
-    *(f"dynafast {command} --listen" for command in ("web", "dynamodb")),
-    *(
-        f"dynafast {command} --{name}"
-        for command in ("serve", "init")
-        for name in ("listen", "advertise", "health", "redis", "resp")
-    ),
-    # These spell out the keywords that they took as ``**options``.
-    "dynafast.TypedAtomic.lock",
-    "dynafast.AsyncTypedAtomic.lock",
-    # Sessions require a prefix and login keys, and their other defaults are the safe ones.
-    "dynafast.sessions.Sessions",
-    "dynafast.sessions.Sessions.end",
-    "dynafast.sessions.flask.SessionInterface",
-    "dynafast.sessions.starlette.SessionMiddleware",
+    # It is an asynchronous generator, where it returned one. Callers notice no difference.
+    "dynafast.AsyncTypedAtomic.items",
 }
 
 # The states that these events reported cannot arise.
-IMPOSSIBLE_EVENTS = {"access.open", "format.changed"}
+IMPOSSIBLE_EVENTS: set[str] = set()
 
 
 def test_names_signatures_flags_and_routes_are_kept() -> None:

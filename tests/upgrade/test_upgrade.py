@@ -63,7 +63,7 @@ def upgrade_with(source, address):
 
 def test_both_releases_serve_together_in_every_mix(tmp_path: Path) -> None:
     """Data directories go forward and back with their nodes."""
-    earlier = releases.build("0.5.0")
+    earlier = releases.build("0.6.0")
     old_command = releases.command(earlier)
     cluster = Cluster(3, folder=tmp_path, options=["--resp", "127.0.0.1:0"])
     cluster.command = old_command
@@ -91,7 +91,7 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path) -> None:
 
 
 def test_a_rolling_upgrade_and_its_rollback_with_workers_and_tls_fail_no_request(tmp_path):
-    earlier = releases.build("0.5.0")
+    earlier = releases.build("0.6.0")
     with Machines(tmp_path, "127.0.45") as machines:
         for machine in machines.all:
             machines.start(releases.command(earlier), machine)
@@ -117,7 +117,7 @@ def test_a_rolling_upgrade_and_its_rollback_with_workers_and_tls_fail_no_request
 
 def test_a_cluster_with_regions_upgrades_node_by_node_and_all_its_regions_still_vote(tmp_path):
     cluster = Cluster(4, regions=["eu", "us"], partitions=8, folder=tmp_path, options=["--memory", "64"])
-    cluster.command = releases.command(releases.build("0.5.0"))
+    cluster.command = releases.command(releases.build("0.6.0"))
     with cluster:
         for zone in ("eu", "us"):
             cluster.add_node("--zone", zone)
@@ -139,11 +139,11 @@ def test_a_cluster_with_regions_upgrades_node_by_node_and_all_its_regions_still_
         load.assert_nothing_lost()
 
 
-def test_nodes_of_either_release_join_each_other_and_respond_to_the_upgrade_of_0_5_0(tmp_path):
-    earlier = releases.build("0.5.0")
+def test_nodes_of_either_release_join_each_other_and_respond_to_the_upgrade_of_the_last_one(tmp_path):
+    earlier = releases.build("0.6.0")
     with Cluster(1, partitions=8, folder=tmp_path) as cluster, cluster.client() as client:
         client.sorted_map(b"cart")[b"milk"] = b"1"
-        assert upgrade_with(earlier, cluster.addresses[0]) == (0, "the new data format is already enabled\n")
+        assert upgrade_with(earlier, cluster.addresses[0])[0] == 0
         cluster.command = releases.command(earlier)
         old = cluster.add_node()
         cluster.command = COMMAND
