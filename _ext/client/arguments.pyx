@@ -54,8 +54,8 @@ cpdef as_value(value):
 
 
 def check_value(value):
-    """Raise an error unless *value* can be a value. Return its size in bytes."""
-    return len(<bytes>as_value(value))
+    """Raise an error unless *value* can be a value. Return the size of its write for the `Limiter`."""
+    return max(1, len(<bytes>as_value(value)))
 
 
 def as_pair(pair, what):

@@ -14,7 +14,15 @@ from dynafast._ext.clock import to_seconds
 from dynafast.client.atomic.aio import AsyncAtomic
 from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
-from dynafast.client.calls.bulk import Pairs, delete_batches, each_pair, key_batches, pair_batches, successes
+from dynafast.client.calls.bulk import (
+    WRITE_SIZE,
+    Pairs,
+    delete_batches,
+    each_pair,
+    key_batches,
+    pair_batches,
+    successes,
+)
 from dynafast.client.calls.scan import Segment
 from dynafast.client.calls.tally import Tally
 from dynafast.client.feed import Change, ChangePage
@@ -221,7 +229,7 @@ class AsyncClient(AsyncLifecycle):
         even if it returns None.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
-        return await self._run(lambda call: call.delete(key, context=context, **options))
+        return await self._run(lambda call: call.delete(key, context=context, **options), size=WRITE_SIZE)
 
     async def update(
         self,
@@ -253,7 +261,9 @@ class AsyncClient(AsyncLifecycle):
                 lost sight of each other. No resolver can merge counts: use `counter` for those.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
-        return await self._run(lambda call: call.update(key, function, ttl=ttl, keep_ttl=keep_ttl, **options))
+        return await self._run(
+            lambda call: call.update(key, function, ttl=ttl, keep_ttl=keep_ttl, **options), size=WRITE_SIZE
+        )
 
     async def touch(
         self,
@@ -277,7 +287,8 @@ class AsyncClient(AsyncLifecycle):
         return await self._run(
             lambda call: call.touch(
                 key, ttl, r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade
-            )
+            ),
+            size=WRITE_SIZE,
         )
 
     async def get_many(
@@ -379,7 +390,7 @@ class AsyncClient(AsyncLifecycle):
         with Tally(batches(pairs, lambda item: [version.value for version in item[1]]), writes=True) as tally:
             for batch, size in tally:
                 begin = partial(Call.restore_many, items=batch, origin=origin, replace=replace)
-                for item in successes(await self._run(begin, size=size), tally.failed):
+                for item in successes(await self._run(begin, size=max(size, WRITE_SIZE)), tally.failed):
                     yield item
 
     async def apply_states(self, states: Iterable[HasState], *, timeout: float | timedelta | None = None) -> None:
@@ -394,7 +405,7 @@ class AsyncClient(AsyncLifecycle):
             timeout: seconds without progress after which `WriteUncertainError` is raised; None: 30.
         """
         for batch, size in batches(states, lambda state: [version.value for version in state.versions]):
-            await self._run(partial(Call.apply_states, states=batch, timeout=timeout), size=size)
+            await self._run(partial(Call.apply_states, states=batch, timeout=timeout), size=max(size, WRITE_SIZE))
 
     async def scan(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None

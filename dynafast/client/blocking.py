@@ -15,7 +15,15 @@ from dynafast._ext.clock import to_seconds
 from dynafast.client.atomic.blocking import Atomic
 from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
-from dynafast.client.calls.bulk import Pairs, delete_batches, each_pair, key_batches, pair_batches, successes
+from dynafast.client.calls.bulk import (
+    WRITE_SIZE,
+    Pairs,
+    delete_batches,
+    each_pair,
+    key_batches,
+    pair_batches,
+    successes,
+)
 from dynafast.client.calls.scan import Segment
 from dynafast.client.calls.tally import Tally
 from dynafast.client.feed import Change, ChangePage
@@ -222,7 +230,7 @@ class Client(Lifecycle):
         even if it returns None.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
-        return self._run(lambda call: call.delete(key, context=context, **options))
+        return self._run(lambda call: call.delete(key, context=context, **options), size=WRITE_SIZE)
 
     def update(
         self,
@@ -254,7 +262,9 @@ class Client(Lifecycle):
                 lost sight of each other. No resolver can merge counts: use `counter` for those.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
-        return self._run(lambda call: call.update(key, function, ttl=ttl, keep_ttl=keep_ttl, **options))
+        return self._run(
+            lambda call: call.update(key, function, ttl=ttl, keep_ttl=keep_ttl, **options), size=WRITE_SIZE
+        )
 
     def touch(
         self,
@@ -278,7 +288,8 @@ class Client(Lifecycle):
         return self._run(
             lambda call: call.touch(
                 key, ttl, r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade
-            )
+            ),
+            size=WRITE_SIZE,
         )
 
     def get_many(
@@ -379,7 +390,7 @@ class Client(Lifecycle):
         with Tally(batches(pairs, lambda item: [version.value for version in item[1]]), writes=True) as tally:
             for batch, size in tally:
                 begin = partial(Call.restore_many, items=batch, origin=origin, replace=replace)
-                yield from successes(self._run(begin, size=size), tally.failed)
+                yield from successes(self._run(begin, size=max(size, WRITE_SIZE)), tally.failed)
 
     def apply_states(self, states: Iterable[HasState], *, timeout: float | timedelta | None = None) -> None:
         """Give keys the states that they have in a backup or in another cluster: each a `State` or a `Change`.
@@ -393,7 +404,7 @@ class Client(Lifecycle):
             timeout: seconds without progress after which `WriteUncertainError` is raised; None: 30.
         """
         for batch, size in batches(states, lambda state: [version.value for version in state.versions]):
-            self._run(partial(Call.apply_states, states=batch, timeout=timeout), size=size)
+            self._run(partial(Call.apply_states, states=batch, timeout=timeout), size=max(size, WRITE_SIZE))
 
     def scan(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None

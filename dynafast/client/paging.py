@@ -14,14 +14,14 @@ class Runs(Protocol):
     """Runs one call of a blocking client."""
 
     def __call__[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> T:
-        """Return the result of the call. *size*: bytes of its values."""
+        """Return the result of the call. *size*: bytes of its values, and at least 1 if it writes."""
 
 
 class AsyncRuns(Protocol):
     """Runs one call of an asynchronous client."""
 
     def __call__[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> Awaitable[T]:
-        """Return the result of the call. *size*: bytes of its values."""
+        """Return the result of the call. *size*: bytes of its values, and at least 1 if it writes."""
 
 
 def entries[T](run: Runs, read_page: ReadsPage[T], *, size: int = 0) -> Iterator[T]:

@@ -17,6 +17,7 @@ from weakref import WeakSet
 
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.driver import Driver
+from dynafast._ext.client.limiter import URGENT
 from dynafast.client.calls import Call, CallSteps, Run
 from dynafast.client.health import log_changes
 from dynafast.client.results import Resolver
@@ -62,12 +63,12 @@ class Sockets(Remade, Driver[Call]):
     def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
         """Run a call that cleans up, and try once more if it is interrupted."""
         try:
-            self.run(begin)
+            self.run(begin, size=URGENT)
         except DynafastError:
             raise
         except BaseException:
             with suppress(DynafastError):
-                self.run(begin)
+                self.run(begin, size=URGENT)
             raise
 
     def sleep(self, seconds: float) -> None:

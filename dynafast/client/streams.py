@@ -11,6 +11,7 @@ import anyio
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.dispatcher import Dispatcher
 from dynafast._ext.client.dispatcher import Running as Running  # what `start` returns
+from dynafast._ext.client.limiter import URGENT
 from dynafast._ext.client.link import Link
 from dynafast.client.calls import Call, CallSteps, Run
 from dynafast.client.health import log_changes, logger
@@ -89,14 +90,14 @@ class Streams(Remade, Dispatcher[Call]):
         """Run a call that cleans up, also in a cancelled task: then for `LAST_S` at most."""
         cancelled = anyio.get_cancelled_exc_class()
         try:
-            await self.run(begin)
+            await self.run(begin, size=URGENT)
         except cancelled:
             deadline = anyio.current_time() + LAST_S
             while anyio.current_time() < deadline:
                 # asyncio's `Task.cancel` passes through any shield, and may be called more than once.
                 with suppress(cancelled), anyio.CancelScope(deadline=deadline, shield=True):
                     with suppress(DynafastError):
-                        await self.run(begin)
+                        await self.run(begin, size=URGENT)
                     break
             raise
 

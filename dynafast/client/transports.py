@@ -26,10 +26,10 @@ class Transport(Protocol):
     def _core(self) -> Core: ...
 
     def run[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> T:
-        """Run one call, and return its result."""
+        """Run one call, and return its result. *size* is that of its `Slot`."""
 
     def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
-        """Run a call that cleans up, even if its caller is interrupted."""
+        """Run a call that cleans up: at once, and even if its caller is interrupted."""
 
     def needed(self) -> AbstractContextManager[None]:
         """Mark a block that ends with `run_last`."""

@@ -2,17 +2,18 @@
 
 import asyncio
 import gc
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 
 import anyio
 import pytest
 
-from dynafast import AsyncClient, NotReachedError, RequestTimeoutError
+from dynafast import AsyncClient, DynafastError, NotReachedError, RequestTimeoutError
 from dynafast._ext.client import limiter
 from dynafast.client.loops import Connection
 from dynafast.client.streams import Running, Streams
-from tests.client.fake import GET, PUT, Twist, always
+from tests.client.fake import CHANGE, GET, OK, PUT, Twist, always
 from tests.client.loops import all_loops, both_backends, run
 from tests.client.server import Server, wait_until
 from tests.client.values import expected, fill
@@ -200,3 +201,34 @@ def test_a_call_that_has_ended_is_freed_without_the_garbage_collector(backend):
             run(backend, main)
     finally:
         gc.enable()
+
+
+@both_backends
+def test_a_read_and_a_lock_do_not_wait_behind_writes(backend):
+    """The node responds to no put, so the writes fill both the client's queue and that of the connection."""
+
+    async def write(call, *arguments):
+        with suppress(DynafastError):
+            await call(*arguments)
+
+    async def main():
+        async with AsyncClient(server.addresses, timeout=60) as client, anyio.create_task_group() as tasks:
+            lock = client.atomic.lock("lock", 600)
+            async with lock:
+                tasks.start_soon(write, client.put_many, [(b"%d" % number, b"") for number in range(512)])
+                for _ in range(limiter.CALLS_MAX_COUNT):
+                    tasks.start_soon(write, client.put, b"empty", b"")
+                while len(server[0].requests(PUT)) < 512:
+                    await anyio.sleep(0.002)
+                with anyio.fail_after(10):
+                    assert (await client.get(key)).value == expected(key)
+                    await lock.extend()
+            assert [request[3] for request in server[0].requests(CHANGE)] == ["set", "set", "delete"]
+            tasks.cancel_scope.cancel()
+
+    with Server() as server:
+        (key,) = fill(server, 1)
+        server[0].rule = always(PUT, Twist.IGNORE)
+        respond = server[0].answer
+        server[0].answer = lambda item: [OK, item[1], [1, 1, 0, 1000]] if item[0] == CHANGE else respond(item)
+        run(backend, main)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast._ext.client.limiter import CALLS_MAX_BYTES, CALLS_MAX_COUNT, Limiter, Slot
+from dynafast._ext.client.limiter import CALLS_MAX_BYTES, CALLS_MAX_COUNT, URGENT, Limiter, Slot
 from dynafast.errors import NotReachedError
 
 PATIENCE_S = 5.0
@@ -76,3 +76,21 @@ def test_call_that_left_for_a_function_of_the_user_comes_back_without_waiting(li
     limiter.resume(slots[0])
     assert limiter.leave(slots[0], 1.0, succeeded=True) == []  # one too many was under way
     assert limiter.leave(slots[1], 1.0, succeeded=True) == [slots[CALLS_MAX_COUNT + 1]]
+
+
+def test_reads_and_writes_do_not_wait_behind_each_other_and_urgent_calls_behind_nothing(limiter: Limiter) -> None:
+    writes = enter(limiter, CALLS_MAX_COUNT + 1)
+    reads = enter(limiter, CALLS_MAX_COUNT + 1, size=0)
+    urgent = enter_one(limiter, URGENT)
+    assert [slot for slot in (*writes, *reads, urgent) if slot.waiting] == [writes[-1], reads[-1]]
+    assert limiter.leave(urgent, 1.0, succeeded=True) == []
+    assert limiter.leave(reads[0], 1.0, succeeded=True) == [reads[-1]]
+    assert limiter.leave(writes[0], 1.0, succeeded=True) == [writes[-1]]
+
+
+def test_reads_that_succeed_do_not_keep_hopeless_writes_waiting(limiter: Limiter) -> None:
+    writes = enter(limiter, 2 * CALLS_MAX_COUNT)
+    for size in (0, URGENT):
+        limiter.leave(enter_one(limiter, size), PATIENCE_S, succeeded=True)
+    assert limiter.leave(writes[0], PATIENCE_S, succeeded=False) == writes[CALLS_MAX_COUNT:]
+    assert "no write of this client" in str(writes[-1].failure)

@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynafast._ext.client import link as link_module
+from dynafast._ext.client.limiter import URGENT, Slot
 from dynafast._ext.client.link import OUTSTANDING_MAX_BYTES, OUTSTANDING_MAX_COUNT, OVERDUE_S, Link, State, Ticket
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.codec import FrameReader
@@ -233,3 +234,17 @@ def test_error_about_no_request_ends_the_connection_with_its_code() -> None:
     with pytest.raises(RequestError) as caught:
         link.receive(pack([ERROR, 0, "stopping", "the node stops", {}]), 0.0)
     assert caught.value.code == "stopping"
+
+
+def test_reads_and_urgent_requests_pass_waiting_writes_and_leave_them_room() -> None:
+    link = opened()
+    writes, reads, urgent = (
+        [link.send(PING, deadline=5.0, owner=Slot(size)) for _ in range(1000)] for size in (1, 0, URGENT)
+    )
+    link.output(0.0, time=0)
+    assert [sum(ticket.handed for ticket in kind) for kind in (writes, reads, urgent)] == [512, 256, 232]
+    for ticket in urgent:
+        link.recall(ticket)
+    link.receive(b"".join(pack([OK, ticket.number, None]) for ticket in writes[:512] + urgent[:232]), 0.0)
+    link.output(0.0, time=0)
+    assert [sum(ticket.handed for ticket in kind) for kind in (writes, reads)] == [768, 256]

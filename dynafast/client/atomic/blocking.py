@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dynafast._ext.client.arguments import check_value
 from dynafast.client.atomic_calls import change, delete, increment, put, read, update
 from dynafast.client.calls import Call
-from dynafast.client.calls.bulk import key_batches, successes
+from dynafast.client.calls.bulk import WRITE_SIZE, key_batches, successes
 from dynafast.client.calls.tally import Tally
 from dynafast.client.maps.blocking import AtomicSortedMap
 from dynafast.client.paging import entries
@@ -100,7 +100,11 @@ class Atomic:
         timeout: float | timedelta | None = None,
     ) -> bool:
         """Delete a key; return whether it had a value. The options are those of `put`."""
-        return bool(self._run(lambda call: delete(call, key, if_version=if_version, fence=fence, timeout=timeout)))
+        return bool(
+            self._run(
+                lambda call: delete(call, key, if_version=if_version, fence=fence, timeout=timeout), size=WRITE_SIZE
+            )
+        )
 
     def increment(
         self,
@@ -118,7 +122,8 @@ class Atomic:
         With *keep_ttl*, *ttl* applies only to a key without a value, as the window of a rate limiter needs.
         """
         return self._run(
-            lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout)
+            lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout),
+            size=WRITE_SIZE,
         )
 
     def expire(
@@ -130,7 +135,9 @@ class Atomic:
         timeout: float | timedelta | None = None,
     ) -> bool:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
-        return bool(self._run(lambda call: change(call, key, "expire", fence=fence, ttl=ttl, timeout=timeout)))
+        return bool(
+            self._run(lambda call: change(call, key, "expire", fence=fence, ttl=ttl, timeout=timeout), size=WRITE_SIZE)
+        )
 
     def update(
         self,
@@ -148,7 +155,8 @@ class Atomic:
         with the new value. *ttl* and *keep_ttl* are as for `increment`.
         """
         return self._run(
-            lambda call: update(call, key, function, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout)
+            lambda call: update(call, key, function, ttl=ttl, keep_ttl=keep_ttl, fence=fence, timeout=timeout),
+            size=WRITE_SIZE,
         )
 
     def items(

@@ -12,7 +12,8 @@ from dynafast.client.calls.misses import may_delete_unread
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import DynafastError
 
-# Each key of a bulk write counts as so many bytes in the client's `Limiter`, which thus admits 32,768 keys at a time.
+# A write without a value counts as so many bytes in the client's `Limiter`. So does each key of a bulk write, of which
+# it thus admits 32,768 at a time.
 WRITE_SIZE = 512
 
 # The type of a mapping's keys is invariant: ``Mapping[bytes | str, ...]`` would reject a ``dict[str, ...]``.

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 from dynafast.client.calls import Call
+from dynafast.client.calls.bulk import WRITE_SIZE
 from dynafast.client.counters import calls
 from dynafast.client.counters.adding import Added
 from dynafast.client.counters.arguments import checked_amount
@@ -49,7 +50,7 @@ class AsyncCounter:
             call._limit(timeout)
             return calls.add(call, self._series, amount, call._write_options(w, pw, dw, sloppy, degrade=degrade))
 
-        await self._run(begin)
+        await self._run(begin, size=WRITE_SIZE)
 
     async def add_and_get(
         self,
@@ -76,7 +77,7 @@ class AsyncCounter:
             reads, writes = call._change_options(r=r, pr=pr, w=w, pw=pw, dw=dw, sloppy=sloppy, degrade=degrade)
             return calls.add_and_read(call, self._series, amount, reads, writes)
 
-        _, view = await self._run(begin)
+        _, view = await self._run(begin, size=WRITE_SIZE)
         return view.value()
 
     async def value(
@@ -115,4 +116,4 @@ class AsyncCounter:
             call._limit(timeout)
             return calls.reset(call, self._series, to)
 
-        await self._run(begin)
+        await self._run(begin, size=WRITE_SIZE)

@@ -4,6 +4,7 @@
 from datetime import timedelta
 
 from dynafast.client.calls import Call
+from dynafast.client.calls.bulk import WRITE_SIZE
 from dynafast.client.counters import calls
 from dynafast.client.counters.adding import Added
 from dynafast.client.counters.arguments import checked_amount
@@ -50,7 +51,7 @@ class Counter:
             call._limit(timeout)
             return calls.add(call, self._series, amount, call._write_options(w, pw, dw, sloppy, degrade=degrade))
 
-        self._run(begin)
+        self._run(begin, size=WRITE_SIZE)
 
     def add_and_get(
         self,
@@ -77,7 +78,7 @@ class Counter:
             reads, writes = call._change_options(r=r, pr=pr, w=w, pw=pw, dw=dw, sloppy=sloppy, degrade=degrade)
             return calls.add_and_read(call, self._series, amount, reads, writes)
 
-        _, view = self._run(begin)
+        _, view = self._run(begin, size=WRITE_SIZE)
         return view.value()
 
     def value(
@@ -116,4 +117,4 @@ class Counter:
             call._limit(timeout)
             return calls.reset(call, self._series, to)
 
-        self._run(begin)
+        self._run(begin, size=WRITE_SIZE)

@@ -9,7 +9,9 @@ from types import TracebackType
 from typing import Any, cast
 
 from dynafast._ext.client.arguments import as_key, as_seconds, ttl_ms
+from dynafast._ext.client.limiter import URGENT
 from dynafast._ext.client.process import current_process
+from dynafast.client.calls.bulk import WRITE_SIZE
 from dynafast.client.locks.ids import new_id
 from dynafast.client.locks.tenure import Tenure
 from dynafast.client.transports import AsyncTransport
@@ -103,7 +105,8 @@ class AsyncLock:
         """
         if (tenure := self._tenure) is None:
             raise RuntimeError("this lock is not held: call extend() inside its with block")
-        await self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s if ttl is None else ttl_ms(ttl) / 1000))
+        ttl_s = self._ttl_s if ttl is None else ttl_ms(ttl) / 1000
+        await self._transport.run(partial(tenure.extend, ttl_s=ttl_s), size=URGENT)
 
     async def __aenter__(self) -> int:
         if self._process != current_process():
@@ -156,7 +159,7 @@ class AsyncLock:
         began = core.clock()
         while True:
             try:
-                return await self._transport.run(partial(tenure.take, ttl_s=self._ttl_s))
+                return await self._transport.run(partial(tenure.take, ttl_s=self._ttl_s), size=WRITE_SIZE)
             except _PASSING:
                 waited_s = core.clock() - began
                 if waited_s >= self._wait_s or core.closed:
@@ -167,7 +170,7 @@ class AsyncLock:
     async def _renew(self, tenure: Tenure) -> float | None:
         """Extend the lock, and return the pause before the next renewal, or None if there is to be none."""
         try:
-            await self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s))
+            await self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s), size=URGENT)
         except DynafastError:
             is_over = tenure.is_lost or tenure.is_inherited or self._transport._core.closed
             return None if is_over else self._ttl_s * RETRY_SHARE

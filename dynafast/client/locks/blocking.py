@@ -10,7 +10,9 @@ from types import TracebackType
 from typing import Any, cast
 
 from dynafast._ext.client.arguments import as_key, as_seconds, ttl_ms
+from dynafast._ext.client.limiter import URGENT
 from dynafast._ext.client.process import current_process
+from dynafast.client.calls.bulk import WRITE_SIZE
 from dynafast.client.locks.ids import new_id
 from dynafast.client.locks.tenure import Tenure
 from dynafast.client.transports import Transport
@@ -104,7 +106,8 @@ class Lock:
         """
         if (tenure := self._tenure) is None:
             raise RuntimeError("this lock is not held: call extend() inside its with block")
-        self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s if ttl is None else ttl_ms(ttl) / 1000))
+        ttl_s = self._ttl_s if ttl is None else ttl_ms(ttl) / 1000
+        self._transport.run(partial(tenure.extend, ttl_s=ttl_s), size=URGENT)
 
     def __enter__(self) -> int:
         if self._process != current_process():
@@ -157,7 +160,7 @@ class Lock:
         began = core.clock()
         while True:
             try:
-                return self._transport.run(partial(tenure.take, ttl_s=self._ttl_s))
+                return self._transport.run(partial(tenure.take, ttl_s=self._ttl_s), size=WRITE_SIZE)
             except _PASSING:
                 waited_s = core.clock() - began
                 if waited_s >= self._wait_s or core.closed:
@@ -168,7 +171,7 @@ class Lock:
     def _renew(self, tenure: Tenure) -> float | None:
         """Extend the lock, and return the pause before the next renewal, or None if there is to be none."""
         try:
-            self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s))
+            self._transport.run(partial(tenure.extend, ttl_s=self._ttl_s), size=URGENT)
         except DynafastError:
             is_over = tenure.is_lost or tenure.is_inherited or self._transport._core.closed
             return None if is_over else self._ttl_s * RETRY_SHARE

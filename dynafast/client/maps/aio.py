@@ -8,7 +8,7 @@ from typing import Any, Unpack, overload
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast.client import atomic_calls
 from dynafast.client.calls import Call
-from dynafast.client.calls.bulk import Pairs, delete_batches, pair_batches
+from dynafast.client.calls.bulk import WRITE_SIZE, Pairs, delete_batches, pair_batches
 from dynafast.client.calls.items import PAGE_WRITE_SIZE, Items, RangeReader
 from dynafast.client.calls.tally import Tally
 from dynafast.client.maps.operators import AsyncOperators
@@ -175,9 +175,9 @@ class AsyncBaseMap[Found: (GetResult, AtomicValue)](AsyncOperators[bytes, bytes,
         check_names("pop()", options, Fenced if self._atomic else DeleteOptions)
         key = self._items.wire_key(item)
         if self._atomic:
-            return await self._run(lambda call: pop_atomic(call, key, value_of, **options))
+            return await self._run(lambda call: pop_atomic(call, key, value_of, **options), size=WRITE_SIZE)
         options = {"overwrite": self._overwrite, **options}
-        return await self._run(lambda call: pop_ordinary(call, key, value_of, **options))
+        return await self._run(lambda call: pop_ordinary(call, key, value_of, **options), size=WRITE_SIZE)
 
     async def renew(self, ttl: float | timedelta | None = None, **options: Unpack[RenewOptions]) -> int:
         """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed.
@@ -203,7 +203,7 @@ class AsyncBaseMap[Found: (GetResult, AtomicValue)](AsyncOperators[bytes, bytes,
 
     async def _renew_item(self, item: bytes, ttl: float | timedelta, **options: Any) -> object:
         options.pop("fence", None)  # only ordinary items come here, and for those it is None
-        return await self._run(lambda call: call.touch(self._items.wire_key(item), ttl, **options))
+        return await self._run(lambda call: call.touch(self._items.wire_key(item), ttl, **options), size=WRITE_SIZE)
 
 
 class AsyncSortedMap(AsyncBaseMap[GetResult]):
@@ -248,7 +248,7 @@ class AsyncSortedMap(AsyncBaseMap[GetResult]):
             raise BadRequestError("pass context or overwrite, not both: a context limits the delete to what was read")
         options.setdefault("overwrite", self._overwrite and context is None)
         key = self._items.wire_key(item)
-        return await self._run(lambda call: call.delete(key, context=context, **options))
+        return await self._run(lambda call: call.delete(key, context=context, **options), size=WRITE_SIZE)
 
     async def update(
         self, item: bytes | str, function: Callable[[bytes | None], bytes | str], **options: Unpack[UpdateOptions]
@@ -257,7 +257,7 @@ class AsyncSortedMap(AsyncBaseMap[GetResult]):
         check_names("update()", options, UpdateOptions)
         options["ttl"] = self._or_default(options.get("ttl"))
         key = self._items.wire_key(item)
-        return await self._run(lambda call: call.update(key, function, **options))
+        return await self._run(lambda call: call.update(key, function, **options), size=WRITE_SIZE)
 
     async def touch(
         self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[ChangeOptions]
@@ -265,7 +265,7 @@ class AsyncSortedMap(AsyncBaseMap[GetResult]):
         """Let an item expire *ttl* seconds from now, as `Client.touch` does."""
         check_names("touch()", options, ChangeOptions)
         key = self._items.wire_key(item)
-        return await self._run(lambda call: call.touch(key, ttl, **options))
+        return await self._run(lambda call: call.touch(key, ttl, **options), size=WRITE_SIZE)
 
 
 class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
@@ -292,7 +292,7 @@ class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
     async def delete(self, item: bytes | str, **options: Unpack[Conditions]) -> bool:
         """Delete an item; return whether it had a value. The options are those of `Client.atomic.delete`."""
         key = self._items.wire_key(item)
-        return bool(await self._run(lambda call: atomic_calls.delete(call, key, **options)))
+        return bool(await self._run(lambda call: atomic_calls.delete(call, key, **options), size=WRITE_SIZE))
 
     async def increment(
         self,
@@ -306,13 +306,16 @@ class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
         """Add *by* to the number in an item and return the sum, as `Client.atomic.increment` does."""
         key = self._items.wire_key(item)
         return await self._run(
-            lambda call: atomic_calls.increment(call, key, by, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
+            lambda call: atomic_calls.increment(call, key, by, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options),
+            size=WRITE_SIZE,
         )
 
     async def expire(self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[Fenced]) -> bool:
         """Let an item expire *ttl* seconds from now; None: never. Return whether it has a value."""
         key = self._items.wire_key(item)
-        return bool(await self._run(lambda call: atomic_calls.change(call, key, "expire", ttl=ttl, **options)))
+        return bool(
+            await self._run(lambda call: atomic_calls.change(call, key, "expire", ttl=ttl, **options), size=WRITE_SIZE)
+        )
 
     async def update(
         self,
@@ -328,7 +331,8 @@ class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
         return await self._run(
             lambda call: atomic_calls.update(
                 call, key, function, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options
-            )
+            ),
+            size=WRITE_SIZE,
         )
 
 

@@ -10,6 +10,7 @@ from dynafast._ext.client.arguments import ttl_ms
 from dynafast._ext.keys import item_key, items_prefix
 from dynafast.client.calls import Call
 from dynafast.client.calls.bulk import each_pair
+from dynafast.client.calls.items import PAGE_WRITE_SIZE
 from dynafast.client.feed import Change
 from dynafast.client.maps.blocking import length
 from dynafast.client.maps.operators import Operators
@@ -35,7 +36,6 @@ from dynafast.client.maps.options import (
 from dynafast.client.maps.pops import NoDefault, popped
 from dynafast.client.paging import entries
 from dynafast.client.results import Page, PutResult, Resolver, marked_page
-from dynafast.client.typed import listing
 from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedChange, TypedChangePage, TypedResult
 from dynafast.errors import BadRequestError, DynafastError
 
@@ -83,11 +83,15 @@ class _Keys[T](_View[T]):
         return untyped, self._coder.for_items(key)
 
     def _covers(self, change: Change) -> bool:
+        from dynafast.client.typed import listing  # here: few programs list anything
+
         return change.atomic == self._atomic and listing.is_own_change(self._coder, change)
 
     def _scan_items[Found](
         self, result: Callable[[Coder[T], bytes, Any], Found], prefix: str, options: Mapping[str, object]
     ) -> Iterator[tuple[str, str, Found]]:
+        from dynafast.client.typed import listing
+
         for stored, name, found in self._raw.scan_items(self._coder.stored(prefix), **options):
             if not self._atomic and listing.is_counter(item_key(stored, name)):
                 continue
@@ -112,6 +116,8 @@ class _Keys[T](_View[T]):
             yield TypedChangePage(changes, page.cursor, page.caught_up)
 
     def _clear(self, prefix: str, options: Mapping[str, Any]) -> int:
+        from dynafast.client.typed import listing
+
         check_names("clear()", options, Fenced if self._atomic else ChangeOptions)
         if not (stored := self._coder.stored(prefix)):
             raise BadRequestError("clear() needs a prefix. To empty the cluster, use dynafast delete --prefix ''")
@@ -120,7 +126,7 @@ class _Keys[T](_View[T]):
         count = 0
         for start, choose in ((stored, own_keys), (items_prefix(stored), own_items)):
             page = partial(Call.clear_page, prefix=start, atomic=self._atomic, choose=choose, **options)
-            count += length(entries(self._client._run, page))
+            count += length(entries(self._client._run, page, size=PAGE_WRITE_SIZE))
         return count
 
 
@@ -360,6 +366,8 @@ class TypedAtomic[T](_Atomic[T], _Keys[T]):
 
         Locks and Redis collections are left out.
         """
+        from dynafast.client.typed import listing
+
         for key, found in self._raw.items(self._coder.stored(prefix), **options):
             if not listing.is_lock(self._coder, found.value, found.expires):
                 yield self._coder.shown(key), TypedAtomicValue(self._coder, key, found)
