@@ -10,7 +10,7 @@ from starlette.responses import Response
 
 from dynafast import AsyncClient
 from dynafast._ext.clock import to_seconds
-from dynafast.client.results import GetResult
+from dynafast.client.results import GetResult, differ
 from dynafast.errors import BadContextError, BadRequestError, TooLargeError
 from dynafast.protocol.limits import VALUE_MAX
 from dynafast.text.wording import parse_duration
@@ -56,7 +56,7 @@ async def key(request: Request) -> Response:
         answer: Response = problem("not-found", "the key has no value")
         answer.headers.update(_context_header(found.context))
         return answer
-    if len(found.versions) > 1:
+    if differ(found.values):
         return streamed({"versions": versions_of(found)}, 300, headers | {"Content-Type": "application/json"})
     return Response(found.versions[0].value, headers=headers | _expiry(client, found.expires))
 

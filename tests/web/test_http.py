@@ -86,6 +86,14 @@ def test_a_context_replaces_what_was_read_and_several_versions_are_shown_as_such
     assert http.get("/keys/cart").content == b"one"  # without a context, a PUT replaces whatever is there
 
 
+def test_equal_siblings_are_one_value(http: httpx.Client) -> None:
+    context = http.put("/keys/twice", content=b"milk").headers["dynafast-context"]
+    for _ in range(2):
+        http.put("/keys/twice", content=b"tea", headers={"Dynafast-Context": context})
+    found = http.get("/keys/twice")
+    assert (found.status_code, found.content) == (200, b"tea")
+
+
 def test_a_write_with_a_lower_fence_is_refused(http: httpx.Client) -> None:
     assert http.put("/atomic/fenced?fence=2", content=b"1").status_code == 204
     for method in ("PUT", "DELETE"):
