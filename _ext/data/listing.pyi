@@ -1,3 +1,4 @@
+from collections.abc import Callable
 from typing import final
 
 from dynafast._ext.data.record import Record
@@ -18,7 +19,13 @@ def live_keys(
 
 @final
 class Listing:
-    def __init__(self, prefixes: tuple[bytes, ...], items: tuple[bytes, ...], now: int) -> None: ...
+    def __init__(
+        self,
+        prefixes: tuple[bytes, ...],
+        items: tuple[bytes, ...],
+        now: int,
+        hides: Callable[[bytes, int], object] | None = None,
+    ) -> None: ...
     @property
     def records(self) -> dict[bytes, Record]: ...
     @property

@@ -1,3 +1,4 @@
+from collections.abc import Callable
 from typing import final
 
 from dynafast._ext.clock import Clock
@@ -32,7 +33,7 @@ class SlowRequest:
 @final
 class Sampler:
     def count(
-        self, prefix: bytes, now_ns: int
+        self, covers: Callable[[str, bytes], bool], now_ns: int
     ) -> tuple[int, dict[tuple[str, bytes], list[int]], dict[Origin, list[int]]]: ...
 
 @final

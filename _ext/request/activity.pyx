@@ -93,8 +93,8 @@ cdef class Sampler:
             if self.samples and _newest(self).time_ns < now_ns - WINDOW_S * <int64_t>SECOND_NS:
                 self.samples, self.next = [], 0
 
-    def count(self, bytes prefix not None, int64_t now_ns):
-        """Estimate the recent requests for keys with *prefix*.
+    def count(self, covers, int64_t now_ns):
+        """Estimate the recent requests for the keys whose `user_key` *covers* accepts.
 
         Returns:
             The milliseconds that they span, and two maps to ``[requests, writes, samples]``: by `user_key`, and by
@@ -109,7 +109,7 @@ cdef class Sampler:
         for sample in self.samples:
             if sample.time_ns >= since_ns:
                 name = user_key(sample.key)
-                if (<bytes>name[1]).startswith(prefix):
+                if covers(*name):
                     _count(keys, name, sample)
                     _count(origins, sample.origin, sample)
         return max(1, (now_ns - since_ns) // 1_000_000), keys, origins

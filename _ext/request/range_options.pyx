@@ -14,6 +14,7 @@ from dynafast.protocol.limits import (
     TIMEOUT_MAX_MS,
 )
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.protocol.tables import DENIED, ends_before_id, shard_of
 
 from dynafast._ext.keys cimport item_key
 from dynafast._ext.request.counting cimport majority
@@ -100,10 +101,19 @@ cdef dict permitted_options(bytes key, dict options, bytes prefix):
     cdef bytes wanted = key or options.get("prefix", b"")
     cdef bint may_look_ahead = all([other.startswith(prefix) for other in options.get("ahead", ())])
     if may_look_ahead and wanted.startswith(prefix):
+        if _is_of_other_table(key, options, prefix):
+            raise AccessDeniedError(DENIED, code="forbidden")
         return options
     if may_look_ahead and not key and prefix.startswith(wanted):
         return {**options, "prefix": prefix}
     raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
+
+
+cdef bint _is_of_other_table(bytes key, dict options, bytes prefix) except -1:
+    """Whether a range reads a table whose keys have a token's *prefix*, although its name has not."""
+    if b"/" not in prefix or not options.get("atomic") or not ends_before_id(prefix):
+        return False
+    return any([shard_of(one) for one in (key, *options.get("ahead", ()))])
 
 
 cdef bytes stored_key(bytes key, dict options):

@@ -2,17 +2,19 @@
 #
 # The table is copied into C at import, so a new row needs no compiling. An operation without a row is refused.
 
-from dynafast.protocol import DATABASE_PREFIX, Scope
+from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, Scope
 from dynafast.protocol import Op as Table
+from dynafast.protocol.tables import DENIED, ends_before_id, is_in_shard
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.string cimport memcmp
+from libc.string cimport memchr, memcmp
 
 from dynafast._ext.codec cimport TEXT, read_bytes, read_expect, read_item, read_null
 from dynafast._ext.keys cimport item_begins_with, name_offset
 
 cdef enum:
     OP_COUNT = 256                  # the numbers of operations are below this
+    TABLE_ID_SIZE = 12              # between the first two slashes in the key of a DynamoDB table
 
 cdef struct Rule:
     int roles                       # a bit for each `Role` that may send the request
@@ -26,6 +28,7 @@ cdef struct Rule:
 cdef Rule[OP_COUNT] _RULES          # by number; all zero for a number without a row
 cdef list _MESSAGES = []
 cdef bytes _DATABASE = DATABASE_PREFIX
+cdef bytes _DENIED = DENIED.encode()
 
 
 cdef int _add_rule(op) except -1:
@@ -61,8 +64,12 @@ cdef inline bint _permits(Connection conn, uint64_t op, uint64_t length, Cursor 
         return _reject(why, b"forbidden", b"the token does not allow this request: it needs --may admin")
     if length != _RULES[op].length:
         return _malformed(op, why)
-    if conn.prefix is not None and not _stays_within(&_RULES[op], c, conn.prefix):
+    if conn.prefix is None:
+        return True
+    if not _stays_within(&_RULES[op], c, conn.prefix):
         return _reject(why, b"forbidden", b"the token is for keys with another prefix")
+    if (op == CHANGE or op == GET_FOR_UPDATE) and _is_of_other_table(c, conn.prefix):
+        return _reject(why, b"forbidden", _DENIED)
     return True
 
 
@@ -98,6 +105,23 @@ cdef bint _stays_within(const Rule *rule, Cursor c, bytes prefix) except -1:
     if read_null(&c):
         return rule.key_is_optional
     return read_bytes(&c, &key, &size) and _has_prefix(key, size, prefix)
+
+
+cdef bint _is_of_other_table(Cursor c, bytes prefix) except -1:
+    """Whether the atomic key at *c*, which has a token's *prefix*, belongs to a table whose name has not."""
+    cdef const uint8_t *key
+    cdef const uint8_t *slash
+    cdef Py_ssize_t size
+    if not read_bytes(&c, &key, &size):
+        return False
+
+    # Hardly any other key has two slashes at this distance, so only those of tables cost a call of Python.
+    slash = <const uint8_t *>memchr(key, ord("/"), size)
+    if slash == NULL or key + size - slash <= TABLE_ID_SIZE + 1 or slash[TABLE_ID_SIZE + 1] != ord("/"):
+        return False
+    if memchr(PyBytes_AS_STRING(prefix), ord("/"), PyBytes_GET_SIZE(prefix)) == NULL:
+        return False
+    return bool(ends_before_id(prefix) and is_in_shard(ATOMIC_PREFIX + key[:size]))
 
 
 cdef bint _has_prefix(const uint8_t *key, Py_ssize_t size, bytes prefix) noexcept:

@@ -38,7 +38,7 @@ from dynafast.cli.options import (
 from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_text, screen_width
 from dynafast.cli.pasting import cluster_command
 from dynafast.client.atomic import Atomic
-from dynafast.client.kinds import Space, delete_entries, under_name, under_prefix
+from dynafast.client.kinds import Space, delete_entries, keys_under_prefix, table_names, under_name
 from dynafast.client.results import differ
 from dynafast.text.advice import Blank
 from dynafast.text.wording import key_text, size_text
@@ -293,7 +293,7 @@ def delete(
     items: the command says how many it has found, and asks. If it is interrupted, it can be run again.
 
     With --prefix, or if nothing is found, stderr names the other kinds of key that are there. --all deletes every kind,
-    and asks too.
+    and asks too. It deletes nothing if the prefix selects a DynamoDB table that has deletion protection.
     """
     if every_kind:
         one_kind = {"atomic": atomic, "item": item, "items": items, "context": context, "if-version": if_version}
@@ -364,12 +364,26 @@ def _delete_one(
 
 def _delete_every_kind(client: Client, key: bytes | None, prefix: bytes, *, ask: bool) -> int:
     """Delete all that has the name *key*, or else the *prefix*, after a confirmation if *ask*; return how many."""
-    find = partial(under_prefix, client, prefix) if key is None else partial(under_name, client, key)
+    find = partial(keys_under_prefix, client, prefix) if key is None else partial(under_name, client, key)
+    tables = [name.decode(errors="replace") for name in table_names(client, prefix)] if key is None else []
+    if tables:
+        # These take long to load, and need an extra.
+        from dynafast.cli.http import needing
+        from dynafast.cli.importing import TABLE_PACKAGES
+        from dynafast.copies.driver import run
+
+        with needing(TABLE_PACKAGES):
+            from dynafast.copies.table_deletion import check_unprotected, delete_tables
+
+        run(check_unprotected(tables), target=client)
     if ask:
-        if not (found := tally(find())):
+        found = [tally(find()), *(f"the DynamoDB table {name!r}" for name in tables)]
+        if not any(found):
             return 0
-        click.confirm(f"Delete {found}?", abort=True, err=True)
-    return delete_entries(client, find())
+        click.confirm(f"Delete {', '.join(filter(None, found))}?", abort=True, err=True)
+    if tables:
+        run(delete_tables(tables), target=client)
+    return len(tables) + delete_entries(client, find())
 
 
 def _delete_items(

@@ -13,6 +13,7 @@ from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
 from dynafast.cli.output import count_text, warn
 from dynafast.cli.progress import reporting
+from dynafast.client.kinds import table_before_slash
 from dynafast.copies import exporting
 from dynafast.copies.driver import run
 from dynafast.copies.formats.source import FORMATS
@@ -69,7 +70,7 @@ def export(
         if prefix or kind or skip_unreadable or file.suffix.lower() in {*_FOREIGN_SUFFIXES, ".dyn"}:
             raise click.UsageError(
                 "--table writes a directory in Amazon's format, and takes no --prefix, --format or"
-                f" --skip-unreadable. For a file with one table, use --prefix {table}/"
+                f" --skip-unreadable. For a file with tables, use --prefix {table}"
             )
         _export_table(file, table, rate, at, timeout, as_json=as_json)
         return
@@ -99,10 +100,17 @@ def export(
             if not skip_unreadable:
                 warn("some keys lack a quorum. To save all others, add --skip-unreadable")
             raise
+        spared = table_before_slash(client, start)
     size = file.stat().st_size
     summary = f"{file} has {count_text(count, 'key')}, {size_text(size)}"
     if incomplete:
         gaps.append(f"it lacks keys of {count_text(len(incomplete), 'partition')}")
+    if spared is not None:
+        cause = f"it lacks the table {spared!r}, whose name does not have the prefix: --prefix {spared} selects that"
+        if count:
+            warn(cause)
+        else:
+            gaps.append(cause)
     if gaps:
         raise ExportFileError(f"{summary}, but is incomplete: {'; '.join(gaps)}")
     print_result({"keys": count, "bytes": size}, summary, as_json=as_json)

@@ -44,13 +44,15 @@ _OF_PREFIX = {
     Space.ATOMIC: ("atomic keys", ["--atomic"]),
     Space.ATOMIC_ITEMS: ("atomic items", ["--atomic", "--items"]),
     Space.OTHER_DATABASES: ("keys of Redis's databases 1 to 15", ["--all"]),
+    Space.TABLES: ("DynamoDB tables", ["--all"]),
 }
 
 all_option = click.option(
     "--all",
     "every_kind",
     is_flag=True,
-    help="Every kind: ordinary and atomic keys, their items, counters, and all Redis databases.",
+    help="Every kind: ordinary and atomic keys, their items, counters, and all Redis databases."
+    " A prefix also selects DynamoDB tables, by their names.",
 )
 
 

@@ -22,7 +22,7 @@ from dynafast.client.paging import entries
 from dynafast.client.results import AtomicValue, GetResult
 from dynafast.errors import DynafastError, TooLargeError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, database_prefix
-from dynafast.text.wording import JANITOR_KEY
+from dynafast.protocol.tables import has_table, is_row, is_table_name
 
 PROBED_ITEMS = 20
 _NOT_ORDINARY = (ATOMIC_PREFIX, ITEM_PREFIX)
@@ -37,6 +37,7 @@ class Kind(Enum):
     ATOMIC = "atomic"
     COLLECTION = "collection"  # an atomic key that holds a Redis hash, set, sorted set or list
     ATOMIC_ITEM = "atomic-item"
+    TABLE = "table"  # of the DynamoDB gateway
 
 
 class Space(Enum):
@@ -47,6 +48,7 @@ class Space(Enum):
     ATOMIC = auto()
     ATOMIC_ITEMS = auto()
     OTHER_DATABASES = auto()
+    TABLES = auto()
 
     @staticmethod
     def of(*, atomic: bool, items: bool, database: int = 0) -> Space:
@@ -59,11 +61,11 @@ class Space(Enum):
 
 
 class Entry(NamedTuple):
-    """A key, an item, or a whole counter.
+    """A key, an item, a whole counter, or a whole table.
 
     Attributes:
         item: the name of an item.
-        found: the result of a read, if the values were asked for. A counter and a collection have none.
+        found: the result of a read, if the values were asked for. A counter, a collection and a table have none.
         window_ms: the length of a counter's windows; 0: it is permanent.
         database: the Redis database of an atomic key or a collection.
     """
@@ -147,14 +149,36 @@ def _with_counters(items: Iterable[tuple[bytes, bytes, GetResult]]) -> Iterator[
 
 
 def under_prefix(client: Client, prefix: bytes, *, values: bool = False) -> Iterator[Entry]:
-    """Yield all whose key begins with *prefix*, but for the leases that DynamoDB gateways keep for themselves."""
+    """Yield all whose key begins with *prefix*, and then the DynamoDB tables whose names do."""
+    yield from keys_under_prefix(client, prefix, values=values)
+    yield from (Entry(Kind.TABLE, name) for name in table_names(client, prefix))
+
+
+def keys_under_prefix(client: Client, prefix: bytes, *, values: bool = False) -> Iterator[Entry]:
+    """Do as `under_prefix`, without the tables."""
     if values:
         yield from (Entry(Kind.ORDINARY, key, found=found) for key, found in client.items(prefix))
     else:
         yield from (Entry(Kind.ORDINARY, key) for key in client.scan(prefix))
     yield from _with_counters(client.scan_items(prefix))
     yield from atomic_keys(client, prefix)
-    yield from (Entry(Kind.ATOMIC_ITEM, *row) for row in client.atomic.scan_items(prefix) if row[0] != JANITOR_KEY)
+    yield from (Entry(Kind.ATOMIC_ITEM, *row) for row in client.atomic.scan_items(prefix))
+
+
+def table_names(client: Client, prefix: bytes, timeout: float | None = None) -> Iterator[bytes]:
+    """Yield the names of the DynamoDB tables that begin with *prefix*."""
+    records = entries(client._run, partial(Call.catalog_page, prefix=prefix, timeout=timeout))
+    return (name for name, record in records if has_table(record))
+
+
+def table_before_slash(client: Client, prefix: bytes) -> str | None:
+    """Return the table ``cart`` for the prefix ``cart/``, which does not select it; None if none is known."""
+    name = prefix.removesuffix(b"/")
+    if name != prefix and is_table_name(name.decode(errors="replace")):
+        with suppress(DynafastError):
+            if next(table_names(client, name), None) == name:
+                return name.decode()
+    return None
 
 
 def atomic_keys(client: Client, prefix: bytes) -> Iterator[Entry]:
@@ -176,7 +200,7 @@ def _atomic_page(
 
 
 def delete_entries(client: Client, doomed: Iterable[Entry]) -> int:
-    """Delete entries, and return how many. Raises the first error."""
+    """Delete entries other than tables, and return how many. Raises the first error."""
     count = 0
 
     def counted() -> Iterator[Entry]:
@@ -196,6 +220,7 @@ def delete_entries(client: Client, doomed: Iterable[Entry]) -> int:
             items = (client if kind is Kind.ITEM else client.atomic).sorted_map(key)
             items.delete_many(entry.item or b"" for entry in group)
         else:
+            assert kind is not Kind.TABLE
             for entry in group:
                 client.atomic.delete(database_prefix(entry.database) + key)
     return count
@@ -226,21 +251,39 @@ def probe_prefix(client: Client, prefix: bytes, timeout: float) -> Probe:
     """Scan for about *timeout* seconds, or until a request fails."""
     found: set[Space] = set()
     cursor = None
+    has_catalog = False
+    has_scanned = False
     deadline = time.monotonic() + timeout
     with suppress(DynafastError):
         while time.monotonic() < deadline:
             keys, cursor = client._run(partial(_stored_keys, prefix=prefix, cursor=cursor, timeout=timeout))
+            has_scanned = True
             # Most keys are usually ordinary, and to take each apart would cost more than the scan.
             others = [key for key in keys if key.startswith(_NOT_ORDINARY)]
             if len(others) < len(keys):
                 found.add(Space.ORDINARY)
             for key, item, atomic, database in map(names_of, others):
+                if atomic and item is not None and not key:
+                    has_catalog = True
                 # The scan also lists those items of the empty key whose own names have the prefix.
-                if key.startswith(prefix) and key != JANITOR_KEY:
+                elif key.startswith(prefix) and not (atomic and item is not None and is_row(key, item, None)):
                     found.add(Space.of(atomic=atomic, items=item is not None, database=database))
             if cursor is None:
-                return Probe(found, is_complete=True)
+                break
+        if has_catalog:
+            found |= _probe_catalog(client, prefix, timeout)
+        return Probe(found, is_complete=has_scanned and cursor is None)
     return Probe(found, is_complete=False)
+
+
+def _probe_catalog(client: Client, prefix: bytes, timeout: float) -> set[Space]:
+    """Return what the atomic items of the empty key stand for. Only their values tell."""
+    found = set()
+    if any(table_names(client, prefix, timeout)):
+        found.add(Space.TABLES)
+    if not prefix and any(_items_of(client, b"", atomic=True, limit=1, timeout=timeout)):
+        found.add(Space.ATOMIC_ITEMS)
+    return found
 
 
 def _stored_keys(

@@ -23,6 +23,10 @@ DATABASE_PREFIX = RESERVED_PREFIX + b"d"  # then one byte: the atomic keys of th
 ITEM_PREFIX = RESERVED_PREFIX + b"i"  # then a key and the name of one of its items: see `dynafast._ext.keys`
 COLLECTION_PREFIX = ATOMIC_PREFIX + RESERVED_PREFIX + b"c"  # in exports, in the place of ATOMIC_PREFIX for a collection
 DATABASES_COUNT = 16
+
+# A user's key may begin with these, and so do the stored keys of other kinds, whatever their names are.
+MARK_BEGINNINGS = frozenset(mark[:size] for mark in (ATOMIC_PREFIX, RESERVED_PREFIX) for size in range(1, len(mark)))
+
 LOG_START = bytes(16)  # the position at which the change feed's log of a new node begins
 FEED_KEYS_MAX = 128  # in one STATES
 IS_COLLECTION, APPENDS, KEEPS_VALUE = 1, 2, 4  # the flags of a state in APPLY; the last is for FENCE

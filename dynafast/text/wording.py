@@ -5,9 +5,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-# The keys of the DynamoDB gateway: see `dynafast.dynamodb.layout`.
-JANITOR_KEY = b"\0dynamodb janitor"  # beyond the prefix of any token that is meant for tables
-_SHARD = re.compile(r"([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/(items|transactions|[0-9a-f]{12})/([0-9]{1,4})")
+from dynafast.protocol.tables import JANITOR_KEY, shard_of
+
 _SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 
 UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
@@ -87,8 +86,8 @@ def key_label(kind: str, key: bytes) -> str:
     text = key_text(key)
     if kind != "atomic items":
         return text
-    if shard := _SHARD.fullmatch(text):
-        return f"{shard[1]} {_SHARD_KINDS.get(shard[2], 'index/stream')} #{int(shard[3])}"
+    if shard := shard_of(key):
+        return f"{shard.table} {_SHARD_KINDS.get(shard.kind, 'index/stream')} #{shard.number}"
     return {JANITOR_KEY: "gateway janitor", b"": "list of tables"}.get(key, text)
 
 

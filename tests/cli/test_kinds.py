@@ -122,7 +122,7 @@ def test_all_lists_and_counts_every_kind(run):
         *("atomic\tsession:7", "atomic-item\tseats\ta", "collection\tuser", "counter\tlimit", "counter\tviews"),
         *("item\tcart/ada\tmilk", "item\tcart/ada\ttea", "ordinary\tpage"),
     ]
-    kinds = {"ordinary": 1, "item": 2, "counter": 2, "atomic": 1, "collection": 1, "atomic-item": 1}
+    kinds = {"ordinary": 1, "item": 2, "counter": 2, "atomic": 1, "collection": 1, "atomic-item": 1, "table": 0}
     assert run("count", "--all", "--json").object == {"total": 8, "kinds": kinds}
     assert run("count", "--all", "--prefix", "se").out == b"2\n"
     lines = {prefix: run("scan", "--all", "--values", "--prefix", prefix).object for prefix in ("v", "p", "ses")}

@@ -294,7 +294,6 @@ def test_a_directory_of_other_data_or_in_use_is_refused(run, source, target, his
     assert "has other files" in run("backup", str(tmp_path), "--at", source.at).err
     assert "has backups of cluster" in run("backup", history.path, "--every", "1s", "--at", target.at).err
     assert "has backups of all keys" in run("backup", history.path, "--prefix", "k", "--at", source.at).err
-    assert "use --prefix orders" in run("backup", str(tmp_path / "b"), "--prefix", "orders/", "--at", source.at).err
     with Directory(Path(history.path)).writing():
         assert "another backup" in run("backup", history.path, "--at", source.at).err
     assert list(Backups(Directory(Path(history.path))).sizes()) == [1, 2, 3]

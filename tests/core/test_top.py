@@ -162,7 +162,7 @@ def test_the_log_and_the_sample_have_a_fixed_size():
             cluster.step()
     assert len(requests.slow_log.entries) == SLOW_LOG_SIZE
     assert requests.slow_log.entries[-1].key.startswith(b"k49")
-    assert len(requests.sampler.count(b"", 0)[1]) == 4096
+    assert len(requests.sampler.count(lambda *_: True, 0)[1]) == 4096
 
 
 def test_a_token_sees_only_names_within_its_prefix():

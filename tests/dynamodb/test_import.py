@@ -87,7 +87,7 @@ def test_items_without_their_definition_need_a_table_and_a_cut_file_fails(cluste
     file, cut = tmp_path / "all.jsonl", tmp_path / "cut.dyn"
     create(db, "orphans")
     for target in (file, cut):
-        assert run(cluster, "export", target, "--prefix", "orphans/").returncode == 0
+        assert run(cluster, "export", target, "--prefix", "orphans").returncode == 0
     file.write_text("".join(line for line in file.read_text().splitlines(True) if '"item_of": ""' not in line))
     cut.write_bytes(cut.read_bytes()[:-5])
     db.delete_table(TableName="orphans")
@@ -104,7 +104,7 @@ def test_items_without_their_definition_need_a_table_and_a_cut_file_fails(cluste
 def test_json_lines_that_are_cut_between_two_lines_fail(cluster, db, tmp_path):
     file = tmp_path / "all.jsonl"
     create(db, "lines")
-    assert run(cluster, "export", file, "--prefix", "lines/").returncode == 0
+    assert run(cluster, "export", file, "--prefix", "lines").returncode == 0
     whole = file.read_text().splitlines(keepends=True)
     for kept, options in [(whole[:1], ["--table", "lines", "--as", "cut-1"]), (whole[:-1], ["--as-new"])]:
         file.write_text("".join(kept))

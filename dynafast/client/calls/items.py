@@ -13,12 +13,12 @@ from dynafast.client.calls.base import WRITES_COUNT, Step, asked
 from dynafast.client.calls.bulk import WRITE_SIZE, BulkCalls, key_batches, note_failures
 from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
-from dynafast.client.results import GetResult, Page, PutResult, marked_page
+from dynafast.client.results import AtomicValue, GetResult, Page, PutResult, marked_page
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError, UnavailableError
 from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
 from dynafast.protocol.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
+from dynafast.protocol.tables import CATALOG_KEY, JANITOR_KEY, is_stored_by_gateways
 from dynafast.text.advice import without_degrade
-from dynafast.text.wording import JANITOR_KEY
 
 # The stored keys of the DynamoDB gateway's janitor begin with this. They change all the time, and are nobody's data.
 JANITOR_ITEMS = ATOMIC_PREFIX + item_key(JANITOR_KEY, b"")
@@ -86,20 +86,20 @@ class ItemCalls(BulkCalls, ScanCalls):
 
     __slots__ = ()
 
-    def atomic_rows(self, key: bytes, cursor: bytes | None, **bounds: Any) -> Generator[Step, Any, Page[Any]]:
-        """Read the next atomic items of a range as ``(name, value, version)``. See `range_page` for *bounds*."""
-        return self.range_page(Items(key, atomic=True), cursor, bare=True, **bounds)
+    def catalog_page(
+        self, prefix: bytes, cursor: bytes | None, timeout: float | timedelta | None = None
+    ) -> Generator[Step, Any, Page[tuple[bytes, bytes]]]:
+        """Read the next catalog records of the DynamoDB tables whose names begin with *prefix*, each with its name."""
+        options: dict[str, object] = {"atomic": True, "prefix": prefix, "cursor": cursor}
+        self._limit(timeout)
+        page = yield from self.raw_range(Items(CATALOG_KEY, atomic=True), options)
+        return Page([(name, found.value) for name, found in _atomic_rows(page.rows) if _is_record(found)], page.cursor)
 
-    def range_page(
-        self, items: Items, cursor: bytes | None, *, bare: bool = False, **bounds: Any
-    ) -> Generator[Step, Any, Page[Any]]:
-        """Read the next items of a range, each with a `GetResult` or an `AtomicValue`. `_range` lists the *bounds*.
-
-        With *bare*, an atomic item is ``(name, value, version)`` instead, which costs less.
-        """
+    def range_page(self, items: Items, cursor: bytes | None, **bounds: Any) -> Generator[Step, Any, Page[Any]]:
+        """Read the next items of a range, each with a `GetResult` or an `AtomicValue`. `_range` lists the *bounds*."""
         rows, cursor, _, primaries, fallbacks, degraded = yield from self._range(items, cursor, None, **bounds)
         if items.atomic:
-            return Page(_atomic_rows(rows, bare=bare), cursor)
+            return Page(_atomic_rows(rows), cursor)
         found = listed_results(rows, primaries, self._resolver, fallbacks=fallbacks, degraded=degraded)
         return marked_page(found, cursor, sloppy=fallbacks > 0, degraded=degraded)
 
@@ -161,10 +161,26 @@ class ItemCalls(BulkCalls, ScanCalls):
             raise BadRequestError("the limit of a page must be at least 1")
         if limit is not None:
             options["limit"] = min(limit, RANGE_MAX_COUNT)
+        self._limit(timeout)
+        if items.atomic and items.key == CATALOG_KEY:
+            return self._range_beside_catalog(items, options, rows)
         if rows is not None:
             options["rows"] = rows
-        self._limit(timeout)
         return self.raw_range(items, options)
+
+    def _range_beside_catalog(
+        self, items: Items, options: dict[str, object], form: str | None
+    ) -> Generator[Step, Any, RawPage]:
+        """Read a program's own atomic items of the empty key, which also holds the definitions of DynamoDB tables.
+
+        Only the values tell them apart, so this reads whole rows, and gives them the *form* of the option ``rows``.
+        """
+        page = yield from self.raw_range(items, options)
+        rows = zip(page.rows, _atomic_rows(page.rows), strict=True)
+        own = [row for row, (_, found) in rows if not _is_record(found)]
+        if form == "count":
+            return page._replace(rows=len(own))
+        return page._replace(rows=[[row[0], 1, None] for row in own] if form == "contexts" else own)
 
     def raw_range(self, items: Items, options: dict[str, object]) -> Generator[Step, Any, RawPage]:
         """Read one page. *options* are those of RANGE, with ``sloppy`` and ``degrade`` as for a get."""
@@ -448,10 +464,12 @@ def _raise_first(responses: Iterable[object]) -> None:
             raise response
 
 
-def _atomic_rows(rows: list[Any], *, bare: bool) -> list[Any]:
+def _is_record(found: AtomicValue) -> bool:
+    return is_stored_by_gateways(CATALOG_KEY, found.value or b"")
+
+
+def _atomic_rows(rows: list[Any]) -> list[Any]:
     try:
-        if bare:
-            return [(item, value, version) for item, value, version, _ in rows]
         return [(item, atomic_value(value, version, end)) for item, value, version, end in rows]
     except TypeError, ValueError:
         raise PeerProtocolError("an atomic row of RANGE must be [item, value, version, end]") from None

@@ -1,4 +1,4 @@
-"""What a view lists, watches and clears: its values. Locks, counters and Redis collections may lie among them."""
+"""What a view lists, watches and clears: its values. Locks, counters, collections and tables may lie among them."""
 
 from typing import Any
 
@@ -7,6 +7,7 @@ from dynafast.client.feed import Change
 from dynafast.client.locks.ids import is_lock_id, may_be_unmarked_id
 from dynafast.client.results import AtomicValue
 from dynafast.client.typed.values import Coder
+from dynafast.protocol.tables import is_row
 
 
 def is_counter(key: bytes) -> bool:
@@ -28,8 +29,13 @@ def is_own_change(coder: Coder[Any], change: Change) -> bool:
     """Whether a change may concern a value. The release of a lock does, since it looks like any other delete."""
     if change.database or change.collection:
         return False
+    # The feed also has the items of the empty key whose own names have the prefix.
+    if not change.key.startswith(coder.prefix):
+        return False
+    if change.item is not None and change.atomic:
+        return not is_row(change.key, change.item, change.values[0] if change.versions else None)
     if change.item is not None:
-        return change.atomic or not is_counter(item_key(change.key, change.item))
+        return not is_counter(item_key(change.key, change.item))
     return not (change.atomic and change.versions and is_lock(coder, change.values[0], change.expires))
 
 

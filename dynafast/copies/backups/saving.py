@@ -65,13 +65,10 @@ def save(
     progress: OnProgress | None = None,
 ) -> Job[Saved]:
     """Add a backup of the source cluster to a repository. `dynafast.backup` describes the arguments."""
-    name, slash, _ = prefix.partition(b"/")
     summary, status = yield from of_source(partial(_begin, prefix=prefix, local=local))
     start = yield from now()
     catalog = _Catalog(summary, timeout_s)
-    tables = yield from catalog.begin()
-    if slash and tables:
-        raise ConfigError(f"this prefix leaves out a table's definition: use --prefix {name.decode()}")
+    yield from catalog.begin()
     with backups.writing(create=True):
         _check_source(backups, summary)
         if not backups.last:
@@ -158,10 +155,9 @@ class _Catalog:
         self._summary = summary
         self._before: dict[bytes, bytes] = {}
 
-    def begin(self) -> Job[dict[bytes, bytes]]:
-        """Return the `definitions` that the backup covers. Call this before any key is read."""
+    def begin(self) -> Job[None]:
+        """Note the `definitions` that the backup covers. Call this before any key is read."""
         self._before = yield from self._read()
-        return self._before
 
     def changes(self) -> Job[StatePage]:
         """Return the states of the records that have changed since."""

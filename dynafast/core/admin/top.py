@@ -7,7 +7,7 @@ from dynafast._ext.clock import to_ms
 from dynafast._ext.request.activity import SlowRequest
 from dynafast._ext.wire.connection import Connection, Origin
 from dynafast.core.background.runner import Ops, RequestHandler
-from dynafast.core.requests.rights import visible_prefix
+from dynafast.core.requests.rights import name_filter
 from dynafast.protocol import messages
 
 ROWS_MAX = 100  # keys, and clients
@@ -21,8 +21,9 @@ class Top(RequestHandler):
         return messages.Top.served_by(self._top)
 
     def _top(self, connection: Connection, id: int, request: messages.Top) -> None:
-        requests, prefix = self.runner.requests, visible_prefix(request.prefix, connection.prefix)
-        window_ms, keys, origins = requests.sampler.count(prefix, requests.now_ns)
+        requests = self.runner.requests
+        covers = name_filter(request.prefix, connection.prefix)
+        window_ms, keys, origins = requests.sampler.count(covers, requests.now_ns)
         clients: defaultdict[tuple[str, ...], list[int]] = defaultdict(lambda: [0, 0])
         for origin, (count, writes, _) in origins.items():
             counts = clients[_client(origin)]
@@ -36,7 +37,7 @@ class Top(RequestHandler):
             "requests": sum(count for count, _ in clients.values()),
             "keys": _busiest(hot),
             "clients": _busiest(clients),
-            "slow": [_described(entry, now_ms) for entry in requests.slow_log.entries if entry.key.startswith(prefix)],
+            "slow": [_described(one, now_ms) for one in requests.slow_log.entries if covers(one.kind, one.key)],
         }
         connection.reply(id, response)
 

@@ -3,7 +3,7 @@
 This node's replica is enough for statistics, so no other node is asked. It is background work: `Admission` limits it.
 """
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import Any
 
 from dynafast._ext.data.atomic import is_atomic_key, register_of
@@ -14,7 +14,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.requests.rights import visible_prefix
+from dynafast.core.requests.rights import name_filter
 from dynafast.errors import BadRequestError, OverloadedError, UnavailableError
 from dynafast.protocol import ATOMIC_PREFIX, messages
 from dynafast.protocol.limits import KEY_MAX
@@ -38,15 +38,17 @@ class Usage(RequestHandler):
         return messages.Usage.served_by(self._usage)
 
     def _usage(self, connection: Connection, id: int, request: messages.Usage) -> None:
-        prefix = visible_prefix(request.prefix, connection.prefix)
+        covers = name_filter(request.prefix, connection.prefix)
         self.cluster.check_partition(request.partition)
         if request.cursor is not None and self.cluster.partition_of(request.cursor) != request.partition:
             raise BadRequestError("the cursor must be null, or come from a response for the same partition")
         if self._conversations.full:
             raise OverloadedError("too many USAGE requests are in flight", {"retry_after_ms": RETRY_AFTER_MS})
-        self._conversations.respond(connection, id, self._page(prefix, request.partition, request.cursor or b""))
+        self._conversations.respond(connection, id, self._page(covers, request.partition, request.cursor or b""))
 
-    def _page(self, prefix: bytes, partition: int, after: bytes) -> Generator[Step, Any, dict[str, object]]:
+    def _page(
+        self, covers: Callable[[str, bytes], bool], partition: int, after: bytes
+    ) -> Generator[Step, Any, dict[str, object]]:
         rows: list[list[object]] = []
         cursor = None  # the last place that the caller may know: it must not name a key without the prefix
         reads = 0
@@ -61,7 +63,7 @@ class Usage(RequestHandler):
             now = self.runner.requests.time
             for object_key, record in page:
                 kind, name = user_key(object_key[8:])
-                if name.startswith(prefix):
+                if covers(kind, name):
                     if not isinstance(record, Record):
                         raise UnavailableError(f"a record of partition {partition} is corrupt")
                     if sizes := _value_sizes(object_key, record, now):

@@ -31,9 +31,8 @@ from dynafast.core.feed.polls import RETRY, FeedPolls
 from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.responses import ABSENT
-from dynafast.core.requests.rights import listed_prefixes
+from dynafast.core.requests.rights import check_covered
 from dynafast.errors import (
-    AccessDeniedError,
     DynafastError,
     OverloadedError,
     PeerProtocolError,
@@ -102,10 +101,7 @@ class FeedReads(RequestHandler):
 
     def _states(self, connection: Connection, id: int, request: messages.States) -> None:
         polls = self.runner.component(FeedPolls)
-        if connection.prefix:
-            allowed = listed_prefixes(connection.prefix)
-            if not all(key.startswith(allowed) for key in request.keys):
-                raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
+        check_covered(request.keys, connection.prefix)
         polls.admit(connection)
         if self._count >= READS_MAX:
             raise OverloadedError(f"{READS_MAX} reads of the feed are in progress at this node", RETRY)

@@ -5,6 +5,7 @@ from dynafast._ext.request.activity import SlowRequest
 from dynafast.core.redis.replies import Reply, wrong_arity
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.table import LWW, WRITE, Kind, Words, command
+from dynafast.core.requests.rights import name_filter
 from dynafast.text.wording import waits_text
 
 DEFAULT_COUNT = 10
@@ -12,7 +13,7 @@ _BAD_COUNT = "count should be greater than or equal to -1"
 
 
 def _sees(session: Session, entry: SlowRequest) -> bool:
-    return entry.key.startswith(session.connection.prefix or b"")
+    return name_filter(b"", session.connection.prefix)(entry.kind, entry.key)
 
 
 def _visible(session: Session) -> list[SlowRequest]:
