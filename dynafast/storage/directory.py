@@ -15,6 +15,7 @@ from dynafast.storage.inodes import EXHAUSTED, count_inodes
 from dynafast.storage.interface import SCAN_SIZE, Family
 from dynafast.storage.locking import in_use_error, make_private, rocksdb_lock
 from dynafast.storage.logs import check_log
+from dynafast.storage.manifest import missing_logs
 
 _FAMILIES = {"default"} | {family.value for family in Family}  # RocksDB requires "default", which stays empty
 _LOG_FILE = re.compile(r"MANIFEST-\d+|\d+\.log")
@@ -109,14 +110,25 @@ def _check(path: Path, sizes: dict[str, int]) -> None:
             f"{', '.join(sorted(_FAMILIES))}: it belongs to another program or format, or its manifest is corrupt; "
             "choose another directory"
         )
-    if has_data and not any(name.endswith(".log") for name in sizes):  # RocksDB always keeps one, but does not check
-        raise CorruptRecordError(
-            f"the write-ahead log (*.log) of {path} is missing, so acknowledged writes may be lost: put it back, or"
-            " replace the node (serve --replace). If the node had stopped cleanly, create an empty 000000.log there"
-        )
+    _check_logs(path, {int(name.removesuffix(".log")) for name in tails if name.endswith(".log")}, has_data=has_data)
     try:
         for name, tail in tails.items():
             if tail is not None and name.endswith(".log"):  # a manifest that is cut short could lose whole files
                 os.truncate(path / name, tail)
     except OSError as error:
         raise StoreError(f"cannot truncate the torn tail of a WAL in {path}: {error.strerror}") from error
+
+
+def _check_logs(path: Path, present: set[int], *, has_data: bool) -> None:
+    """Raise CorruptRecordError if a WAL is missing. RocksDB replays those that it finds, and misses none."""
+    missing = missing_logs(path, present)
+    if has_data and not present:
+        # RocksDB always keeps a WAL, even if no recent edit of the manifest names it.
+        missing = missing or [0]
+    if missing:
+        files = " and ".join(f"an empty {number:06}.log" for number in missing)
+        raise CorruptRecordError(
+            f"a file of the write-ahead log (*.log) of {path} is missing, so acknowledged writes may be lost: put it "
+            "back, or replace the node (serve --replace). If the node had stopped cleanly, or to save the rest of a "
+            f"last copy, create {files} there"
+        )

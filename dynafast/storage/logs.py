@@ -74,17 +74,29 @@ def _torn_record(block: bytes) -> int | None:
 
 
 def records(log: bytes) -> Iterator[bytes]:
-    """Yield the records of an intact log."""
-    record = b""
+    """Yield the complete records of a log that is not corrupt. It may begin at any block, and its end may be torn."""
+    record = None
     for start in range(0, len(log), _BLOCK_SIZE):
         block, offset = log[start : start + _BLOCK_SIZE], 0
         while offset + _HEADER_SIZE <= len(block):
             kind, length = block[offset + 6], block[offset + 4] | block[offset + 5] << 8
             offset += _HEADER_SIZE + length
+            if kind in (_WHOLE, _FIRST):
+                record = b""
+            if record is None or offset > len(block):
+                continue
             record += block[offset - length : offset]
             if kind in (_WHOLE, _LAST):
                 yield record
-                record = b""
+                record = None
+
+
+def last_blocks(path: Path, count: int) -> bytes:
+    """Return the last *count* blocks of a log."""
+    with path.open("rb") as log:
+        last = path.stat().st_size // _BLOCK_SIZE
+        log.seek(max(0, last + 1 - count) * _BLOCK_SIZE)
+        return log.read()
 
 
 def framed(record: bytes, size: int) -> bytes:

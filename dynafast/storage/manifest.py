@@ -1,18 +1,22 @@
-"""Removes an SST file from a closed database, as RocksDB's ``ldb unsafe_remove_sst_file`` does; rocksdict cannot.
+"""Reads and changes the manifest of a closed database, which rocksdict cannot.
 
-The manifest is a log of version edits. An edit is a sequence of fields, each a varint tag and its values. This module
-finds the edit that added the file, and appends one that deletes it.
+The manifest is a log of version edits. An edit is a sequence of fields, each a varint tag and its values.
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from dynafast.errors import StoreError
-from dynafast.storage.logs import framed, records
+from dynafast.storage.logs import framed, last_blocks, records
 from dynafast.system.files import private
 
 _DELETED_FILE, _NEW_FILE, _FAMILY = 6, 103, 200
+_LOG_NUMBER = 2
+_OLDEST_LOG = 10
+_LAST_SEQUENCE = 4
+# A manifest can have a gigabyte. The WALs that are still needed belong to its last few flushes.
+_RECENT_BLOCKS = 32
 _SAFE_TO_IGNORE = 1 << 13  # tags with this bit are followed by one string
 _END_OF_FILE = 1  # ends the optional fields of a new file
 # Tag -> its values: v is a varint, s a string behind its length. See db/version_edit.cc in RocksDB 9.8.
@@ -21,9 +25,56 @@ _FIELDS |= {200: "v", 201: "s", 202: "", 203: "v", 300: "v", 400: "vvvss", 401: 
 _OPEN_ENDED = {103: _END_OF_FILE, 400: 0, 401: 0}  # tag -> the tag that ends its optional fields, which are strings
 
 
-def remove_table(directory: Path, name: str) -> None:
-    """Atomically remove the SST file *name* from the manifest. RocksDB deletes the file when it opens the database.
+def missing_logs(directory: Path, present: Collection[int]) -> list[int]:
+    """Return the numbers of the WALs that the manifest needs, and that are not *present*.
 
+    Each flush records the WAL that it has started. A WAL whose flush has not finished is unknown to the manifest.
+
+    Raises:
+        StoreError: the manifest cannot be read or understood.
+    """
+    try:
+        manifest = _current(directory)
+        manifest_number = int(manifest.name.removeprefix("MANIFEST-"))
+        named = _needed_logs(last_blocks(manifest, _RECENT_BLOCKS))
+    except (OSError, LookupError, ValueError) as error:
+        raise StoreError(f"cannot read the manifest in {directory}: {error!r}") from error
+
+    def is_present(number: int) -> bool:
+        if number > manifest_number:
+            return number in present
+        # An opening creates a WAL, and then a manifest. But it records only the number after the last WAL that it has
+        # replayed. That old WAL counts too: it is deleted only once the new one would survive a power cut.
+        return any(number - 1 <= log < manifest_number for log in present)
+
+    return [number for number in named if not is_present(number)]
+
+
+def _needed_logs(manifest: bytes) -> list[int]:
+    """Return the numbers of WALs in a manifest, without those whose writes are all in SST files."""
+    named: set[int] = set()
+    # A new database records 0 before it has a WAL.
+    oldest = 1
+    for edit in records(manifest):
+        for tag, values in _fields(edit):
+            if tag == _LOG_NUMBER:
+                named.add(values[0])
+            elif tag == _OLDEST_LOG:
+                oldest = max(oldest, values[0])
+            elif tag == _LAST_SEQUENCE:
+                # Only lists of files follow, which are slow to parse.
+                break
+    return sorted(number for number in named if number >= oldest)
+
+
+def _current(directory: Path) -> Path:
+    return directory / (directory / "CURRENT").read_text().strip()
+
+
+def remove_table(directory: Path, name: str) -> None:
+    """Atomically remove the SST file *name* from the manifest, as RocksDB's ``ldb unsafe_remove_sst_file`` does.
+
+    This appends an edit that deletes the file. RocksDB deletes the file itself when it opens the database.
     Older values that the file has overwritten or deleted become visible again, unless newer files cover them.
 
     Raises:
@@ -31,7 +82,7 @@ def remove_table(directory: Path, name: str) -> None:
     """
     number = int(name.removesuffix(".sst"))
     try:
-        manifest = directory / (directory / "CURRENT").read_text().strip()
+        manifest = _current(directory)
         content = manifest.read_bytes()
         place = _locate(content, number)
         if place is None:

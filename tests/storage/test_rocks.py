@@ -371,9 +371,9 @@ def test_a_store_without_its_wal_is_not_opened(killed: Path) -> None:
     RocksStore(killed).close()
     (log,) = killed.glob("*.log")
     log.unlink()
-    with pytest.raises(CorruptRecordError, match=r"write-ahead log.* is missing.*create an empty 000000.log"):
+    with pytest.raises(CorruptRecordError, match=rf"write-ahead log.* is missing.*create an empty {log.name}"):
         RocksStore(killed)
-    (killed / "000000.log").touch()
+    log.touch()
     assert objects_in(killed) == [True] * 20
 
 
