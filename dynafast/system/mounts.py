@@ -19,7 +19,7 @@ def check_mounted(directory: Path) -> None:
     """Raise OSError if *directory* belongs on a volume that is not mounted."""
     unmounted = _ancestry(directory) - _mounted_above(directory)
     for table in (CONFIGURED, _seen_table()):
-        for point in sorted(unmounted & _mount_points(table)):
+        for point in sorted(unmounted & _resolved_points(table)):
             message = f"no volume is mounted at {point}. Mount it, or if there is to be none, take it out of {table}"
             raise OSError(errno.ENODEV, message)
 
@@ -50,6 +50,14 @@ def _mounted_above(directory: Path) -> set[Path]:
     # `ismount` does not see a bind mount within one file system, and only Linux has the table.
     listed = _mount_points(MOUNTED)
     return {path for path in _ancestry(directory) if path in listed or os.path.ismount(path)}
+
+
+def _resolved_points(table: Path) -> set[Path]:
+    """Return the mount points of a table with their links resolved, as mount(8) resolves them."""
+    # A point that the kernel lists has no link, and a look at it would hang if its file server is away.
+    mounted = _mount_points(MOUNTED)
+    points = {point for point in _mount_points(table) if point.is_absolute()}
+    return {point if point in mounted else Path(os.path.realpath(point)) for point in points}
 
 
 def _mount_points(table: Path) -> set[Path]:

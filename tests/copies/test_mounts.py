@@ -50,3 +50,22 @@ def test_a_user_without_a_home_can_back_up(volume, tmp_path):
     (tmp_path / "state").touch()
     list_in(mounts.MOUNTED, volume)
     begin(volume / "shop")
+
+
+@pytest.mark.parametrize("is_last_part", [False, True])
+def test_a_mount_point_counts_however_links_spell_it(volume, tmp_path, is_last_part):
+    link = tmp_path / "link"
+    link.symlink_to(volume if is_last_part else volume.parent)
+    spelling = link if is_last_part else link / volume.name
+    list_in(mounts.CONFIGURED, spelling)
+    for directory in (volume, spelling):
+        with pytest.raises(BackupError, match="no volume is mounted"):
+            begin(directory / "shop")
+    list_in(mounts.MOUNTED, volume)
+    begin(spelling / "shop")
+
+
+def test_swap_has_no_mount_point_in_the_current_directory(volume, monkeypatch):
+    monkeypatch.chdir(volume)
+    list_in(mounts.CONFIGURED, "none")
+    begin(volume / "none")
