@@ -7,6 +7,7 @@ count what they make.
 import json
 import math
 import re
+from collections.abc import Callable
 from typing import Any
 
 import lupa.lua51 as lupa
@@ -23,13 +24,13 @@ _ESCAPED = re.compile(rb'["\\/\x00-\x1f\x7f]')
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"', re.DOTALL)
 _PIECE_SIZE = 64 * 1024  # bytes of a string that are escaped at once
 
-NULL = object()  # what stands for JSON's null in Lua
+RawGet = Callable[[Any, object], Any]
 
 
-def encode(item: Any) -> bytes:
-    """Return a Lua value as JSON. Raises ValueError."""
+def encode(rawget: RawGet, item: Any) -> bytes:
+    """Return a Lua value as JSON. Lua's *rawget* reads tables without running the script's code. Raises ValueError."""
     out = bytearray()
-    _write(out, item, 0)
+    _write(out, rawget, item, 0)
     return bytes(out)
 
 
@@ -39,8 +40,8 @@ def _append(out: bytearray, text: bytes) -> None:
     out += text
 
 
-def _write(out: bytearray, item: Any, depth: int) -> None:
-    if item is None or item is NULL:
+def _write(out: bytearray, rawget: RawGet, item: Any, depth: int) -> None:
+    if item is None:
         _append(out, b"null")
     elif isinstance(item, bool):
         _append(out, b"true" if item else b"false")
@@ -51,12 +52,15 @@ def _write(out: bytearray, item: Any, depth: int) -> None:
         _append(out, b'"')
     elif isinstance(item, int | float) and math.isfinite(item):
         _append(out, b"%.14g" % item)
-    elif lupa.lua_type(item) != "table" or depth == DEPTH_MAX:
+    elif (kind := lupa.lua_type(item)) == "userdata":
+        # A script has no other userdata than cjson.null.
+        _append(out, b"null")
+    elif kind != "table" or depth == DEPTH_MAX:
         raise ValueError("Cannot serialise a function, NaN, infinity, or excessive nesting")
     elif length := _array_length(item):
         for index in range(length):
             out += b"," if index else b"["
-            _write(out, item[index + 1], depth + 1)
+            _write(out, rawget, rawget(item, index + 1), depth + 1)
         out += b"]"
     else:
         out += b"{"
@@ -64,9 +68,9 @@ def _write(out: bytearray, item: Any, depth: int) -> None:
             if type(key) not in (bytes, int, float):
                 raise ValueError("Cannot serialise table: a key must be a number or a string")
             out += b"," * bool(index)
-            _write(out, key if isinstance(key, bytes) else encode(key), depth)
+            _write(out, rawget, key if isinstance(key, bytes) else encode(rawget, key), depth)
             out += b":"
-            _write(out, item[key], depth + 1)
+            _write(out, rawget, rawget(item, key), depth + 1)
         _append(out, b"}")
 
 
@@ -82,15 +86,16 @@ def _array_length(table: Any) -> int:
     return length
 
 
-def decode(lua: Any, text: Any) -> Any:
-    """Return the value of the runtime *lua* for JSON text. Raises ValueError, MemoryError."""
-    if type(text) not in (bytes, int, float):
-        raise ValueError("cjson.decode takes a string")
-    text = text if isinstance(text, bytes) else encode(text)
+def decode(lua: Any, null: object, text: Any) -> Any:
+    """Return the value of the runtime *lua* for JSON text. *null* is cjson.null. Raises ValueError, MemoryError."""
+    if type(text) in (int, float):
+        text = b"%.14g" % text
+    if not isinstance(text, bytes):
+        raise ValueError("cjson.decode takes a string")  # noqa: TRY004 - it is an error of the script
     cost = len(text) * (1 if text.isascii() else 4) + _cost(text, 0, len(text))
     if cost > MEMORY_MAX and cost - sum(_cost(text, *string.span()) for string in _STRING.finditer(text)) > MEMORY_MAX:
         raise MemoryError
-    return _value(lua, json.loads(text.decode(errors="surrogateescape"), parse_int=float, strict=False))
+    return _value(lua, null, json.loads(text.decode(errors="surrogateescape"), parse_int=float, strict=False))
 
 
 def _cost(text: bytes, start: int, stop: int) -> int:
@@ -99,11 +104,11 @@ def _cost(text: bytes, start: int, stop: int) -> int:
     return (commas + colons) * VALUE_COST + (arrays + objects) * TABLE_COST
 
 
-def _value(lua: Any, item: Any) -> Any:
+def _value(lua: Any, null: object, item: Any) -> Any:
     if isinstance(item, str):
         return item.encode(errors="surrogateescape")
     if isinstance(item, list):
-        return lua.table_from([_value(lua, element) for element in item])
+        return lua.table_from([_value(lua, null, element) for element in item])
     if isinstance(item, dict):
-        return lua.table_from({_value(lua, key): _value(lua, element) for key, element in item.items()})
-    return NULL if item is None else item
+        return lua.table_from({_value(lua, null, key): _value(lua, null, element) for key, element in item.items()})
+    return null if item is None else item

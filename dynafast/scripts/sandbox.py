@@ -4,6 +4,9 @@ A script sees `KEYS`, `ARGV`, ``redis``, ``cjson``, and the parts of the Lua 5.1
 other process. Each call gets its own copy of every table that it can reach: the globals, the libraries, and the
 metatable of strings. So calls share only what cannot be changed, which is functions and strings.
 
+No Python exception crosses Lua. lupa would keep it, and with its traceback a pointer to a coroutine that Lua may free.
+So a script reaches no object of Python, and reaches its functions only through `Sandbox._outside`.
+
 May not: know what a command means.
 """
 
@@ -31,8 +34,6 @@ NO_MEMORY = b"not enough memory"  # Lua's own error
 PRELUDE = rb"""
 local command_max, limit_memory, call, sha1hex, encode, decode, null = ...
 local set_any_metatable = debug.setmetatable
--- All objects of Python share this metatable.
-debug.getmetatable(null).__metatable = false
 -- Otherwise lupa would add a traceback to each error.
 debug = nil
 
@@ -152,15 +153,16 @@ class Sandbox:
             attribute_filter=_no_attribute,
         )
         self.rawget = self._lua.globals().rawget
+        self._null = self._lua.eval("newproxy()")
         self._memory_max = 0
         self._run_command: Callable[[Words], Reply]
-        callbacks = self._call, _sha1hex, cjson.encode, self._decode
+        callbacks = self._call, _sha1hex, self._encode, self._decode
         self._run = self._lua.execute(
             PRELUDE,
             FRAME_MAX,
             self._limit_memory,
             *(partial(self._outside, function) for function in callbacks),
-            cjson.NULL,
+            self._null,
         )
 
     @property
@@ -171,7 +173,7 @@ class Sandbox:
 
     def close(self) -> None:
         """Free the interpreter at once. Its callbacks refer to this object, and the cycle would keep its memory."""
-        self._lua = self._run = self.rawget = None
+        self._lua = self._run = self._null = self.rawget = None
 
     def run(self, script: Run, run_command: Callable[[Words], Reply]) -> tuple[bool | None, Any]:
         """Return what the function of `PRELUDE` returns. Raises MemoryError, lupa.LuaError.
@@ -210,7 +212,7 @@ class Sandbox:
             return True, function(*arguments)
         except MemoryError:
             return False, NO_MEMORY
-        except (ValueError, RecursionError, lupa.LuaError) as error:
+        except Exception as error:  # noqa: BLE001 - no exception may cross Lua
             return False, str(error).encode(errors="replace")
 
     def _call(self, *arguments: Any) -> Any:
@@ -219,8 +221,11 @@ class Sandbox:
         except CommandError as error:
             return self._to_lua(error.reply)
 
+    def _encode(self, item: Any) -> bytes:
+        return cjson.encode(self.rawget, item)
+
     def _decode(self, text: Any) -> Any:
-        return cjson.decode(self._lua, text)
+        return cjson.decode(self._lua, self._null, text)
 
     def _to_lua(self, reply: Reply) -> Any:
         if isinstance(reply, list):

@@ -152,3 +152,22 @@ def test_compiled_scripts_are_kept_until_they_take_too_much_memory() -> None:
     for number in range(200):
         assert run(f"return {number} --" + "x" * 60_000)[2] == number
     assert lua._sandbox() is not sandbox
+
+
+@pytest.mark.parametrize("use", ["cjson.null[{}]", "cjson.null.name", "cjson.null()", "cjson.decode('[null]')[1].x"])
+def test_a_misused_null_raises_a_text_and_leaves_nothing_for_later_scripts(use: str) -> None:
+    caught = f"return coroutine.wrap(function() return select(2, pcall(function() return {use} end)) end)()"
+    garbage = "local t = {} for i = 1, 20000 do t[i % 50] = string.rep('x', 120 + i % 90) .. i end return 1"
+    for _ in range(2):
+        assert run(caught)[2].endswith(b"(a userdata value)")
+        assert run(garbage)[2] == 1
+
+
+def test_an_unexpected_exception_of_python_reaches_a_script_as_a_text(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dynafast.scripts.cjson.decode", lambda *_: 1 // 0)
+    assert run("return select(2, pcall(cjson.decode, '1'))")[2] == b"division by zero"
+
+
+def test_encoding_runs_no_code_of_the_script() -> None:
+    source = "return cjson.encode(setmetatable({[1] = 1, [3] = 3}, {__index = function() error('it has run') end}))"
+    assert run(source)[2] == b"[1,null,3]"
