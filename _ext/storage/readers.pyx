@@ -11,7 +11,6 @@ anyway, so it takes the next keys by itself instead of waiting to be woken.
 
 import os
 import socket
-import threading
 import time
 from collections import deque
 from contextlib import suppress
@@ -19,6 +18,7 @@ from queue import SimpleQueue
 
 from dynafast.errors import StoreError
 from dynafast.storage.interface import READ_MAX
+from dynafast.system.threads import try_thread
 
 from posix.unistd cimport read, write
 
@@ -130,11 +130,14 @@ cdef class ReaderPool:
 
     cdef int share_out(self) except -1:
         while self.gathered and (keys := self.next_share()):
-            self.wanted.put(keys)
-            if len(self.threads) < self.working:
-                thread = threading.Thread(target=self._run, name="read", daemon=True)
+            if len(self.threads) < self.working and (thread := try_thread(self._run, "read")) is not None:
                 self.threads.append(thread)
-                thread.start()
+            if self.threads:
+                self.wanted.put(keys)
+            else:
+                # The system grants not even one thread, so the event loop waits for the disk.
+                self.read_share(keys)
+                self.working -= 1
         return 0
 
     def _run(self):

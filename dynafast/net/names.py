@@ -12,6 +12,8 @@ from ipaddress import ip_address
 
 import trio
 
+from dynafast.net.threads import in_thread
+
 LOOKUP_S = 30.0  # glibc's default with three name servers: two attempts of 5 s at each
 REFRESH_S = 0.25  # how long to wait for a lookup if the name has addresses from an earlier one
 THREADS_MAX = 64
@@ -50,7 +52,7 @@ class Names:
     async def _look_up(self, host: str, name: _Name, done: trio.Event) -> None:
         look_up = partial(socket.getaddrinfo, host, None, type=socket.SOCK_STREAM)
         try:
-            found = await trio.to_thread.run_sync(look_up, abandon_on_cancel=True, limiter=self._threads)
+            found = await in_thread(look_up, f"the lookup of {host}", self._threads)
         except (OSError, ValueError) as error:  # ValueError: the name is malformed
             name.problem = str(error)
             if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:

@@ -19,6 +19,7 @@ import trio
 from dynafast._ext.codec import dumps, loads
 from dynafast.core.redis.steps import Run
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, RequestError
+from dynafast.net.threads import open_process
 from dynafast.scripts import LIMIT_S, OUT_OF_MEMORY
 from dynafast.system.children import python_command
 
@@ -141,7 +142,7 @@ class Scripts:
     async def _send(self, message: bytes) -> None:
         if self._process is None:
             command = python_command("dynafast.scripts")
-            self._process = await trio.lowlevel.open_process(command, stdin=PIPE, stdout=PIPE)
+            self._process = await open_process(command, stdin=PIPE, stdout=PIPE)
             _widen_pipes(self._process)
         assert self._process.stdin is not None
         await self._process.stdin.send_all(len(message).to_bytes(4, "big") + message)

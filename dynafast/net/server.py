@@ -45,6 +45,7 @@ from dynafast.net.signals import handled, ignore_early
 from dynafast.net.sockets import Make, Sockets
 from dynafast.net.start import Start, begin, dispute
 from dynafast.net.supervisor_messages import Supervision
+from dynafast.net.threads import in_thread
 from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
 from dynafast.protocol.address import Address, is_loopback, parse_address
@@ -462,7 +463,7 @@ class _Server:
             if work is None:
                 await self._ticks.until(lambda: self._node.computations.waiting)
                 continue
-            result = await trio.to_thread.run_sync(work.run, abandon_on_cancel=True)
+            result = await in_thread(work.run, "a computation")
             self._turn()
             work.done(result)
             self._sockets.pump()
@@ -476,7 +477,7 @@ class _Server:
             eraser.deletions += outdated != before  # overwritten values with a TTL must leave the disk too
             try:
                 while eraser.due(time.monotonic()):
-                    await trio.to_thread.run_sync(eraser.work, abandon_on_cancel=True)
+                    await in_thread(eraser.work, "a compaction")
             except StoreError as error:  # tried again later
                 log.warning("store.untidy", error=str(error))
             await self._ticks.after(ERASE_S)

@@ -24,6 +24,7 @@ import trio
 from dynafast.errors import ConfigError, DynafastError, RefusedError, WorkerFailedError
 from dynafast.net.notify import notify
 from dynafast.net.signals import handled
+from dynafast.net.threads import open_process
 from dynafast.protocol.backoff import Backoff
 from dynafast.storage.cgroup import usable_cores
 from dynafast.system.children import python_command
@@ -159,7 +160,7 @@ class Supervisor[W: Worker]:
         """Run one process of a worker, and return its exit status; it is negative if a signal ended the process."""
         worker.why, worker.ready_since = {}, None
         try:
-            process = await trio.lowlevel.open_process(
+            process = await open_process(
                 [*self._command, worker.name],
                 stdin=subprocess.PIPE,  # kept open until the process has ended, since a worker ends when it closes
                 stdout=subprocess.PIPE,

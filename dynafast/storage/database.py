@@ -38,6 +38,7 @@ from dynafast.storage.readers import ReadGate
 from dynafast.storage.reserve import Reserve
 from dynafast.storage.sectors import BadSectors
 from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
+from dynafast.system.threads import can_start_thread
 
 REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether a full disk has room again
 PROBE_S = 1.0  # between two looks at RocksDB's count of background errors
@@ -353,8 +354,12 @@ class Database(Committer):
         """Close the database, remove the discarded files, and open it again.
 
         While a manual compaction or a thread's read is in flight, the database cannot be closed, and this method raises
-        `StoreBusyError`. New reads then wait, so that a later call succeeds.
+        `StoreBusyError`. New reads then wait, so that a later call succeeds. It also raises that error while the system
+        grants no thread: an opening starts RocksDB's timer thread, and would abort the process without it.
         """
+        if not can_start_thread():
+            self._readers.open()
+            raise StoreBusyError("the system's limit of threads is reached")
         if not self.in_use.acquire(blocking=False):
             self._readers.open()
             raise StoreBusyError("a compaction is in flight")

@@ -23,6 +23,7 @@ from pathlib import Path
 from dynafast.storage.budget import MIB
 from dynafast.storage.descriptors import for_freeing
 from dynafast.storage.locking import sync_directory
+from dynafast.system.threads import try_thread
 
 STEP_BYTES = MIB
 STEP_S = 0.02
@@ -49,17 +50,17 @@ class FileFreer:
         self._deleted: deque[int] = deque()  # descriptors for writing
         self._scanned: tuple[float, bool, int] | None = None  # the `_state` at the last complete scan
         self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="free", daemon=True)
+        self._thread: threading.Thread | None = None
 
     def start(self) -> None:
-        """Start the thread, unless it has been started."""
-        if self._thread.ident is None:
-            self._thread.start()
+        """Start the thread, unless it has been started. Until the system grants one, files are freed at once."""
+        if self._thread is None:
+            self._thread = try_thread(self._run, "free")
 
     def close(self) -> None:
         """End the thread, and free all deleted files at once."""
         self._stopping.set()
-        if self._thread.ident is not None:
+        if self._thread is not None:
             self._thread.join()
         for name in list(self._held):
             self._release(name)

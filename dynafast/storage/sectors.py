@@ -13,9 +13,12 @@ import re
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
+
+from dynafast.system.threads import try_thread
 
 ATTEMPTS = 3
 PAUSE_S = 1.0  # before each, and between later checks of the verdict
@@ -54,8 +57,9 @@ class BadSectors:
         read = _Read(self._directory / name, int(offset), int(size))
         if name in self._bad:
             return _disk_responds(read)
-        if self._checking.acquire(blocking=False):
-            threading.Thread(target=self._watch, args=(read,), daemon=True).start()
+        if self._checking.acquire(blocking=False) and try_thread(partial(self._watch, read), "sector") is None:
+            # The next failed read tries again.
+            self._checking.release()
         return False
 
     def recheck(self) -> None:

@@ -49,7 +49,8 @@ def database_options(budget: Budget) -> Options:
     # at a lower one they starve on a busy machine.
     options.set_max_background_jobs(1 + COMPACTIONS_MAX)
     options.set_max_open_files(for_store())
-    options.set_max_file_opening_threads(2)
+    # Further threads would start with each reopening, and RocksDB aborts the process if the system refuses one.
+    options.set_max_file_opening_threads(1)
     # Tables and blob files reach the disk as they grow, so that no burst delays an fsync. This build of RocksDB lacks
     # sync_file_range, so it does that only with strict_bytes_per_sync, which the base options set.
     options.set_bytes_per_sync(1 * _MIB)

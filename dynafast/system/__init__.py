@@ -6,5 +6,6 @@
 * `keepalive`: notices callers whose machine has vanished.
 * `monotonic`: a clock that keeps counting while the machine is suspended.
 * `log_queue`: keeps a server running while its log cannot be written.
+* `threads`: starts threads in a server that must survive a limit of them.
 * `terminal`: keeps control characters away from a terminal.
 """

@@ -30,6 +30,9 @@ class LogQueue(io.RawIOBase):
 
     Attributes:
         lost: how many lines were dropped, because the queue was full or a write failed.
+
+    Raises:
+        RuntimeError: the system grants no thread.
     """
 
     def __init__(self, fd: int) -> None:
@@ -39,10 +42,11 @@ class LogQueue(io.RawIOBase):
         self._queue: deque[bytes] = deque()
         self._size = 0
         self._is_idle = True  # the thread has written everything
-        self._has_thread = False
         self._paid_s = 0.0  # when the waits so far will have taken no more than their share
         self._reported = 0  # lost lines that the log has mentioned
         self._is_torn = False  # the output ends with a part of a line
+        # The thread starts now, because the line that explains an exit may come when the system grants no more.
+        threading.Thread(target=self._run, name="log", daemon=True).start()
 
     def fileno(self) -> int:
         """See `io.RawIOBase`."""
@@ -66,10 +70,6 @@ class LogQueue(io.RawIOBase):
             self._size += len(piece)
             while self._size > QUEUE_MAX and len(self._queue) > 1:
                 self.lost += self._take().count(b"\n")
-            if not self._has_thread:
-                with suppress(RuntimeError):  # the system allows no more threads: the next line tries again
-                    threading.Thread(target=self._run, name="log", daemon=True).start()
-                    self._has_thread = True
             if self._is_idle:
                 self._is_idle = False
                 self._changed.notify_all()
@@ -129,7 +129,11 @@ def queue_stderr() -> None:
     """
     if unescaped(sys.stderr) is not sys.__stderr__ or sys.stderr is None:
         return
-    queue = LogQueue(sys.stderr.fileno())
+    try:
+        queue = LogQueue(sys.stderr.fileno())
+    except RuntimeError:
+        # A server cannot run without threads, and the plain stderr will show why it ends.
+        return
     stream = io.TextIOWrapper(queue, sys.stderr.encoding, "backslashreplace", line_buffering=True)  # type: ignore[type-var]
     with suppress(OSError):
         if (
