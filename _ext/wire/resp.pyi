@@ -50,6 +50,7 @@ class RespConnection(Connection):
     pins: int
     session: Any
     subscriptions: int
+    time: int
     def __init__(self, handler: Handler, node: _Node, number: int) -> None: ...
     @property
     def abandoned(self) -> bool: ...

@@ -96,7 +96,7 @@ cdef class RespConnection(Connection):
     cdef bint discarding            # see `discard_input`
     cdef readonly uint64_t number
     cdef uint64_t writes            # number of the last write
-    cdef uint64_t time              # the latest timestamp in responses of other coordinators
+    cdef public uint64_t time       # the latest timestamp in responses of other coordinators
     cdef CommandReader reader
     cdef Buffer rest                # input that is not handled yet
     cdef MultiKeyCommand batch      # the last command, while some of its requests are not sent yet

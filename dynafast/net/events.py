@@ -16,6 +16,7 @@ SUMMED = frozenset({"round.begun", "round.agreed", "round.objections", "round.fa
 _WARNINGS = frozenset(
     {
         "file.corrupt",
+        "flush.unfinished",
         "store.unwritable",
         "store.full",
         "store.at-risk",

@@ -194,6 +194,7 @@ class Op(IntEnum):
     GOODBYE = 110, "", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SUBSCRIPTIONS = 111, "kind prefix names", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SCRIPTS = 112, "action group items", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    FLUSHING = 113, "databases prefix", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SAME_ROOTS = 150, "roots", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PIECES = 44, "partition leaf after last kept", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     RANGE = 45, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER

@@ -105,6 +105,7 @@ def examples(cluster):
         (Op.UPGRADE, ["check", False]),
         (Op.PUBLISH, [b"channel", b"message"]),
         (Op.SUBSCRIPTIONS, ["counts", b"", [b"channel"]]),
+        (Op.FLUSHING, [[b""], None]),
         (Op.SCRIPTS, ["find", [b"", True, False], [bytes(40)]]),
     ]
 

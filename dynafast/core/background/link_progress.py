@@ -34,7 +34,7 @@ AWAITED = frozenset({Op.LIST, Op.SAME_ROOTS, Op.PAGE, Op.LOCAL_PAGE, Op.MATCH, O
 AWAITED |= {Op.WIDE_PAGE, Op.WIDE_LOCAL_PAGE}
 # Requests whose timeout is fixed, because a late response is useless: permits lapse, and clients or operators wait.
 FIXED = frozenset({Op.PERMIT, Op.LEAVE, Op.STAY, Op.REMOVE, Op.WEIGHT, Op.UPGRADE, Op.STANDBY, Op.MAY_GROW})
-FIXED |= {Op.PUBLISH, Op.GOODBYE, Op.SUBSCRIPTIONS, Op.SCRIPTS}
+FIXED |= {Op.PUBLISH, Op.GOODBYE, Op.SUBSCRIPTIONS, Op.SCRIPTS, Op.FLUSHING}
 
 
 @dataclass(slots=True)

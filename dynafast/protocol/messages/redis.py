@@ -1,4 +1,4 @@
-"""What nodes ask of each other for Redis clients: channels and scripts."""
+"""What nodes ask of each other for Redis clients: channels, scripts and flushes."""
 
 from typing import Literal, NamedTuple
 
@@ -43,3 +43,10 @@ class Scripts(Request[object]):
     action: Literal["find", "get", "add", "flush", "offer"]
     group: Group
     items: list[bytes]
+
+
+class Flushing(Request[None]):
+    """Says that the sender begins to empty these databases, within the prefix of a token if there is one."""
+
+    databases: list[bytes]
+    prefix: bytes | None
