@@ -28,7 +28,7 @@ _OPEN_ENDED = {103: _END_OF_FILE, 400: 0, 401: 0}  # tag -> the tag that ends it
 def missing_logs(directory: Path, present: Collection[int]) -> list[int]:
     """Return the numbers of the WALs that the manifest needs, and that are not *present*.
 
-    Each flush records the WAL that it has started. A WAL whose flush has not finished is unknown to the manifest.
+    A new memtable starts a new WAL. The manifest records that WAL only once the old memtable is in an SST file.
 
     Raises:
         StoreError: the manifest cannot be read or understood.

@@ -1,7 +1,7 @@
 """Runs FLUSHDB and FLUSHALL. Each has a connection of its own without a socket, so it outlasts its client.
 
 A client that has timed out often sends its flush again, perhaps to another node. Once that has its reply, the first one
-must delete nothing that the client writes next. So a flush begins by *taking over* from the earlier ones at all nodes
+must delete nothing that the client writes next. So each begins by *taking over* from the earlier ones at all nodes
 (FLUSHING): those leave its databases to it as soon as their own clients are gone.
 """
 
@@ -20,7 +20,7 @@ from dynafast.core.redis.table import Words
 from dynafast.protocol import ATOMIC_PREFIX, messages
 
 FLUSHES_MAX = 256
-# A flush without a client can tell nobody of an error. It tries again after this pause, for so long without progress.
+# Once the client is gone, nobody would hear of an error. So it is retried after a pause, for so long without progress.
 PAUSE_NS = 1_000_000_000
 PATIENCE_NS = 60_000_000_000
 STOPPING = "-UNAVAILABLE this node is stopping: some keys were not deleted"
@@ -28,7 +28,7 @@ STOPPING = "-UNAVAILABLE this node is stopping: some keys were not deleted"
 
 @dataclass(slots=True, eq=False)
 class _Flush:
-    """One flush.
+    """One FLUSHDB or FLUSHALL.
 
     Attributes:
         client: the connection that has asked for it.
@@ -57,7 +57,7 @@ class _Flush:
 
 
 class Flushes(BackgroundTask):
-    """The flushes of one node. To their own connections it is the node, as `Redis` is to those of clients."""
+    """Runs FLUSHDB and FLUSHALL at one node. It is the node of their own connections, as `Redis` is that of others."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
@@ -68,7 +68,7 @@ class Flushes(BackgroundTask):
         return messages.Flushing.served_by(self._hear)
 
     def begin(self, client: RespConnection, id: int, databases: list[bytes]) -> None:
-        """Begin a flush. Its reply is the response to the step *id* of the *client*."""
+        """Begin to empty *databases*. The reply is the response to the step *id* of the *client*."""
         if len(self._flushes) >= FLUSHES_MAX:
             client.continue_command(id, "-OVERLOADED too many flushes are in progress: nothing was done")
             return
@@ -76,7 +76,7 @@ class Flushes(BackgroundTask):
         self._flushes.append(flush)
         notice = messages.Flushing(databases, flush.prefix)
         self._take_over(notice)
-        # A node of release 0.6.0 ends a flush with its connection.
+        # A node of release 0.6.0 ends these commands with their connection.
         peers = [peer for peer in self.cluster.linked_peers() if peer.is_current and not peer.suspected]
         self.runner.ask_all(dict.fromkeys(peers, notice), RESPONSE_MS, partial(self._announced, flush))
 
@@ -134,7 +134,9 @@ class Flushes(BackgroundTask):
 
     def _attempt(self, flush: _Flush) -> None:
         flush.retry_ns = None
-        flush.attempt = attempt = RespConnection(self.runner.requests, self, self.runner.random64())
+        # This class lacks the methods for other commands and for bad input, which this connection never gets.
+        attempt = RespConnection(self.runner.requests, self, self.runner.random64())  # type: ignore[arg-type]
+        flush.attempt = attempt
         attempt.session = flush
         attempt.prefix = flush.prefix
         # The deletes are ordered after the client's earlier writes.
@@ -183,7 +185,7 @@ class Flushes(BackgroundTask):
         return read_page(self.cluster, response)
 
     def ended(self, connection: RespConnection, _id: int, error: bytes | None) -> None:
-        """Tell the client the outcome of an attempt. If it has failed and the client is gone, plan another one."""
+        """Tell the client the outcome of an attempt. If it has failed and the client is gone, plan a retry."""
         flush: _Flush = connection.session
         connection.take()
         flush.attempt = None
