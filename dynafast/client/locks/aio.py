@@ -12,6 +12,7 @@ from dynafast._ext.client.arguments import as_key, as_seconds, ttl_ms
 from dynafast._ext.client.limiter import URGENT
 from dynafast._ext.client.process import current_process
 from dynafast.client.calls.bulk import WRITE_SIZE
+from dynafast.client.locks.async_decorators import async_decorated
 from dynafast.client.locks.ids import new_id
 from dynafast.client.locks.tenure import Tenure
 from dynafast.client.transports import AsyncTransport
@@ -85,8 +86,6 @@ class AsyncLock:
 
     def __call__[Function: Callable[..., Any]](self, function: Function) -> Function:
         """Return a function that holds the lock while the body of *function* runs, even that of a generator."""
-        from dynafast.client.locks.decorators import async_decorated  # here: it needs both classes of locks
-
         return cast("Function", async_decorated(self, function))
 
     @property

@@ -13,6 +13,7 @@ from dynafast._ext.client.arguments import as_key, as_seconds, ttl_ms
 from dynafast._ext.client.limiter import URGENT
 from dynafast._ext.client.process import current_process
 from dynafast.client.calls.bulk import WRITE_SIZE
+from dynafast.client.locks.decorators import decorated
 from dynafast.client.locks.ids import new_id
 from dynafast.client.locks.tenure import Tenure
 from dynafast.client.transports import Transport
@@ -86,8 +87,6 @@ class Lock:
 
     def __call__[Function: Callable[..., Any]](self, function: Function) -> Function:
         """Return a function that holds the lock while the body of *function* runs, even that of a generator."""
-        from dynafast.client.locks.decorators import decorated  # here: it needs both classes of locks
-
         return cast("Function", decorated(self, function))
 
     @property
