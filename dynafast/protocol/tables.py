@@ -35,7 +35,6 @@ ends_before_id = re.compile(f"{_NAME}/[0-9a-f]{{0,12}}".encode()).fullmatch
 # Whether a stored key, from the given index on, is that of an atomic item of a shard.
 is_in_shard = re.compile(re.escape(ATOMIC_PREFIX + ITEM_PREFIX) + _SHARD + rb"\x00\x01").match
 
-_find_id = re.compile(f"/{_ID}/".encode()).search
 _has_format = re.compile(rb"D[A-Z][0-9]").match
 _split = re.compile(_SHARD).fullmatch
 
@@ -77,11 +76,6 @@ def is_row(key: bytes, item: bytes, value: bytes | None) -> bool:
     if value is not None:
         return is_stored_by_gateways(key, value)
     return key == JANITOR_KEY or bool((len(item) == HASH_SIZE or b"\0" in item) and _split(key))
-
-
-def may_have_rows(keys: bytes) -> bool:
-    """Whether any of the joined keys of some items can be that of a row. If not, none needs a closer look."""
-    return bool(_find_id(keys)) or ITEM_PREFIX + b"\0" in keys
 
 
 def has_table(record: bytes) -> bool:
