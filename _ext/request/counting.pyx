@@ -30,6 +30,11 @@ cpdef int majority(int count) noexcept:
     return count // 2 + 1
 
 
+def half(int count):
+    """Return the smallest number of members, out of *count*, that share one with every `majority`."""
+    return _overlapping(majority(count), count)
+
+
 cdef inline int _overlapping(int quorum, int replicas) noexcept:
     """Return the smallest quorum that shares a seat with every one of size *quorum*."""
     return replicas - quorum + 1
@@ -80,6 +85,11 @@ cdef class Quorums:
         return missing(_count_pairs(votes, self.scope), wanted, hosts_needed(wanted, hosts))
 
     # ---- agreements
+
+    @property
+    def majority(self):
+        """The fewest seats that can agree. With few hosts, an agreement needs more: see `seats_to_agree`."""
+        return majority(self.replicas)
 
     cpdef int seats_to_agree(self, int hosts) noexcept:
         """Return how many seats an agreement needs."""

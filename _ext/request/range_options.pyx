@@ -17,7 +17,6 @@ from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.protocol.tables import DENIED, ends_before_id, shard_of
 
 from dynafast._ext.keys cimport item_key
-from dynafast._ext.request.counting cimport majority
 from dynafast._ext.request.page cimport cursor_name
 from dynafast._ext.request.slices cimport new_span
 
@@ -135,9 +134,9 @@ cdef int seats_needed(RequestTable table, dict options) except -1:
     if options.get("atomic"):
         if "r" in options or "pr" in options:
             raise BadRequestError("options r and pr do not apply to atomic items, which are read from a majority")
-        return majority(table.voters.replicas)
+        return table.voters.quorums.majority
     if options.get("majority"):
-        need = max(need, majority(table.local_view.replicas))
+        need = max(need, table.local_view.quorums.majority)
     return max(need, primaries)
 
 

@@ -7,7 +7,6 @@ available if they are so in this node's region.
 from collections import Counter
 from collections.abc import Collection
 
-from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer, View, count_hosts
 from dynafast.core.background.runner import BackgroundRunner, Component
 from dynafast.core.cluster.state import ClusterState
@@ -75,7 +74,7 @@ class Availability(Component):
     def _unvouched(self) -> Counts:
         """Return the counts without those of the quorums that this node may not coordinate yet."""
         facts, may_coordinate = self.cluster.facts, self.runner.requests.may_coordinate
-        agreement = majority(self.cluster.voters.replicas)
+        agreement = self.cluster.voters.quorums.majority
         needs = {
             "ordinary": {"read": facts.read_quorum, "write": facts.write_quorum},
             "atomic": {"read": agreement, "write": agreement},

@@ -180,7 +180,7 @@ class HealthMonitor(BackgroundTask):
             entry.id
             for entry in members
             if votes[entry.id] >= BAD_LINKS_MIN
-            and 2 * votes[entry.id] > sum(self._can_judge(voter, entry) for voter in voters)
+            and votes[entry.id] >= majority(sum(self._can_judge(voter, entry) for voter in voters))
         }
 
     def _can_judge(self, voter: Entry, entry: Entry) -> bool:

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Responses
@@ -179,7 +180,7 @@ class Gossip(BackgroundTask):
         requests = dict.fromkeys(peers, messages.Gossip(self.cluster.news([removed])))
 
         def told(responses: Responses[GossipResponse]) -> None:
-            done(2 * (len(responses.results) + 1) > len(peers) + 1)
+            done(len(responses.results) + 1 >= majority(len(peers) + 1))
 
         self.runner.ask_all(requests, TELL_MS, told)
 

@@ -10,6 +10,7 @@ value along, as a sibling or by a touch.
 
 from functools import partial
 
+from dynafast._ext.request.counting import half
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
@@ -61,4 +62,4 @@ class Introduction(BackgroundTask):
     def _is_known(self) -> bool:
         others = [entry for entry in self.cluster.voting_members() if entry.id != self.cluster.own.id]
         settled = {entry.id for entry in others if entry.status is not Status.JOINING}
-        return 2 * len(settled & self._confirmed) >= len(settled)
+        return len(settled & self._confirmed) >= half(len(settled))

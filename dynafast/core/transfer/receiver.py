@@ -21,6 +21,7 @@ nearly full (`dynafast.core.transfer.space`).
 """
 
 from dynafast._ext.data.replica import MODE_NONE
+from dynafast._ext.request.counting import half
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
@@ -150,7 +151,7 @@ class TransferReceiver(BackgroundTask):
         if not self._blockers.block_all or not any(self.cluster.view.own):
             return False
         peers = self.cluster.deciding_peers()
-        return 2 * sum(peer.usable for peer in peers) >= len(peers)
+        return sum(peer.usable for peer in peers) >= half(len(peers))
 
     def _note_pause(self) -> None:
         may_pause = self._transfers and (self._paused or is_short_of_space(self.cluster))
