@@ -86,7 +86,7 @@ def test_a_refusal_that_every_seed_would_give_is_raised_at_once() -> None:
 
 
 def test_who_is_let_in_by_nobody_says_what_each_seed_has_answered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynafast.net.start.PATIENCE_NS", 500_000_000)
+    monkeypatch.setattr("dynafast.shell.joining.PATIENCE_NS", 500_000_000)
     with pytest.raises(NotReachedError, match=r"127.0.0.1:\d+: the disk of node n1 .*; 127.0.0.1:\d+: draining"):
         enter(refuses("store-error", "the disk of node n1 refused: No space left"), refuses("stopping", "draining"))
 
