@@ -9,8 +9,7 @@ No record goes until all members agree. `sweep` reads the expiry index. Each rec
 * **A tombstone** needs every member. So does any other record that has no valid value left. In `by_page`, the replicas
   verify a page of them, all members pass a `barrier`, and the replicas delete the page.
 * **A context that is too long** is trimmed by `by_key`, where every member looks at every key. `by_page` also sends
-  tombstones there: those whose partition the barrier leaves unclear, and all of them while a member runs a release
-  without barriers.
+  those tombstones there whose partition the barrier leaves unclear.
 
 `epochs` has the rules for entering a new GC epoch, and paces the epochs. `page_steps` sends and runs the requests that
 work on a page. `backlog` counts the garbage that is overdue.
