@@ -1,13 +1,13 @@
-"""Lets a machine of the simulator join a cluster: does in virtual time what ``net/start.py`` does in a real process."""
+"""Lets a machine of the simulator join a cluster: drives `JoinAttempts` in virtual time."""
 
 from collections.abc import Callable
+from dataclasses import replace as changed
 from functools import partial
 
-from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
-from dynafast.core.membership.join import asking, enter, greeting, response_in
-from dynafast.errors import RefusedError
-from dynafast.shell.joining import TRY_NS, Seeds
+from dynafast.errors import NotReachedError, RefusedError
+from dynafast.protocol import DEFAULT_ZONE
+from dynafast.shell.joining import TRY_NS, JoinAttempts, Newcomer
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import Owner
 from dynafast.sim.machines.world import EPOCH_MS, MS
@@ -27,69 +27,79 @@ class Joiner(Owner):
     ) -> None:
         self._host = host
         self.place = host.name
-        self._seeds = Seeds(seeds, host.world.now)
         self._done = done
         self._try = 0  # the number of the present try; it rises again when that is over
-        self._entry = host.first_entry()
-        self._request = greeting(self._entry) + asking(
-            self._entry, replace=replace, replace_host=replace_host, wishes={}
-        )
+        entry = host.first_entry()
+        given = {"host", "zone"}
+        # A machine that replaces another is started without a zone, and inherits it.
+        if replace_host is not None and host.zone is not None:
+            entry = changed(entry, zone=DEFAULT_ZONE)
+            given.remove("zone")
+        newcomer = Newcomer(entry=entry, given=given, has_host=True, replace=replace, replace_host=replace_host)
+        self._attempts = JoinAttempts(newcomer, seeds, host.world.now, self._trace)
         self._ask_next()
 
+    def _trace(self, event: str, /, **fields: object) -> None:
+        self._host.world.trace(f"{event} {self.place} {fields['seed']}")
+
     def _ask_next(self) -> None:
-        if self._seeds.is_over(self._host.world.now):
+        try:
+            pause_ns, seed = self._attempts.next_seed(self._host.world.now)
+        except NotReachedError:
             self._finish("not-reached")
-            return
-        pause_ns, seed = self._seeds.next()
-        self._host.world.after(pause_ns, self._ask, seed)
+        else:
+            self._host.world.after(pause_ns, self._ask, seed)
 
     def _ask(self, seed: str) -> None:
         self._try += 1
         target = self._host.network.directory[seed]
-        self._reader = FrameReader()
         self._host.network.connect(self, target.name, target.listening, partial(self._connected, self._try))
-        self._host.world.after(TRY_NS, self._again, self._try)
+        self._host.world.after(TRY_NS, self._fail, self._try, TimeoutError("no response"))
 
-    def _again(self, number: int) -> None:
-        """Ask the next seed if the try with that number is still the present one: it has failed, or takes too long."""
-        if number == self._try:
+    def _fail(self, number: int, error: OSError | RefusedError) -> None:
+        """Ask the next seed if the try with that number is still the present one, and the error may pass."""
+        if number != self._try:
+            return
+        try:
+            self._attempts.fail(error, self._host.world.now)
+        except RefusedError as refusal:
+            self._finish(refusal.code)
+        else:
             self._try += 1
             self._ask_next()
 
     def _connected(self, number: int, end: End | None) -> None:
         if end is None:
-            self._again(number)
+            self._fail(number, ConnectionRefusedError("no connection"))
         elif number != self._try:
             self._host.network.close(end)
         else:
             end.tag = number
-            self._host.network.send(end, self._request)
+            self._host.network.send(end, self._attempts.connected())
 
     def received(self, end: End, data: bytes) -> None:
         """See `Owner`."""
+        host = self._host
         if end.tag != self._try:
             return
-        for message in self._reader.feed(data):
-            try:
-                answer = response_in(message)
-            except RefusedError as error:
-                self._host.network.close(end)
-                if self._seeds.may_pass(error.code, self._host.world.now):
-                    self._again(self._try)
-                else:
-                    self._finish(error.code)
-                return
-            if answer is not None:
-                self._host.network.close(end)
-                system_ms = EPOCH_MS + self._host.world.now // MS + self._host.skew_ms
-                self._host.boot(enter(self._host.disk, self._entry, answer, system_ms=system_ms), self._entry)
-                self._finish(None)
-                return
+        try:
+            request = self._attempts.receive(data)
+        except RefusedError as error:
+            host.network.close(end)
+            self._fail(self._try, error)
+            return
+        if request:
+            host.network.send(end, request)
+        elif self._attempts.is_admitted:
+            host.network.close(end)
+            system_ms = EPOCH_MS + host.world.now // MS + host.skew_ms
+            host.boot(*self._attempts.enter(host.disk, system_ms=system_ms))
+            self._finish(None)
 
     def ended(self, end: End) -> None:
         """See `Owner`."""
         if isinstance(end.tag, int):
-            self._again(end.tag)
+            self._fail(end.tag, ConnectionResetError("the connection has ended"))
 
     def _finish(self, code: str | None) -> None:
         self._try += 1

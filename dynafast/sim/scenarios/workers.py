@@ -6,6 +6,7 @@ from dynafast.sim.machines.joining import Joiner
 from dynafast.sim.scenarios.cluster import ScenarioCluster, shaped
 
 MACHINE = "machine"
+ZONE = "z"
 
 
 @shaped(nodes=2)
@@ -16,6 +17,7 @@ def machine_replaced_by_more_workers(cluster: ScenarioCluster) -> None:
     cluster.update(cluster.hosts[0], b"new", *keys)
     cluster.expect(_join(cluster, replace_host=MACHINE) == "ok", "the replacement is admitted")
     cluster.expect(_removed(cluster) == {worker.id for worker in old}, "all old workers are removed")
+    cluster.expect(cluster.hosts[-1].node.cluster.own.zone == ZONE, "the replacement inherits the zone")
     _add_workers(cluster, 2)
 
 
@@ -38,7 +40,12 @@ def late_request_to_replace_a_machine(cluster: ScenarioCluster) -> None:
     first = _new_worker(cluster)
     Joiner(first, [slow.address, other.address], lambda _code: cluster.sim.welcome(first), replace_host=MACHINE)
     network = cluster.sim.network
-    cluster.sim.wait(lambda: None if network.between(first.name, slow.name) else "a connection", every_ns=10_000)
+
+    def is_greeted() -> bool:
+        return any(end.due_ns > cluster.world.now for end in network.between(first.name, slow.name) if end.tag)
+
+    # The HELLO must get through, since only its response makes the worker send the request.
+    cluster.sim.wait(lambda: None if is_greeted() else "the HELLO is on its way", every_ns=10_000)
     ends = list(network.between(first.name, slow.name))
     for end in ends:
         network.clog(end)
@@ -53,6 +60,7 @@ def late_request_to_replace_a_machine(cluster: ScenarioCluster) -> None:
 def _new_worker(cluster: ScenarioCluster) -> Host:
     worker = cluster.sim.make_host()
     worker.label = MACHINE
+    worker.zone = ZONE
     return worker
 
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health import timekeeper
 from dynafast.core.health.timekeeper import TIME_MAX_MS, Timekeeper
+from dynafast.shell import joining
 from dynafast.sim.bugs.patches import Bug, Function, around, expecting, instead, nothing
-from dynafast.sim.machines import joining
 
 TOO_FAR_AHEAD = ("time-is-agreed",)
 
