@@ -6,7 +6,6 @@ from dynafast._ext.data.records import Records
 
 @final
 class Hints:
-    is_open: bool
     def __init__(self, records: Records, journal: Journal, bytes_max: int) -> None: ...
     @property
     def pending(self) -> dict[bytes, list[int]]: ...

@@ -44,7 +44,6 @@ cdef class Hints:
         self.journal = journal
         self.disk = records.disk
         self.bytes_max = bytes_max
-        self.is_open = True
         self.pending = {}
         for page in walk(self.disk, _HINTS, b"", None, limit=1000):
             for key, value in page:
@@ -54,8 +53,7 @@ cdef class Hints:
         """Write *record* with a new hint for *target*, unless that is 0. All its hints then count with its new size.
 
         Raises:
-            HintsFullError: the record has too many hints, those for *target* have too many bytes, or it has an earlier
-                value before this node `is_open`. Nothing was written.
+            HintsFullError: the record has too many hints, or those for *target* too many bytes. Nothing was written.
         """
         cdef Local after = local[0]
         cdef bytes data, id = node_id(target)
@@ -63,8 +61,6 @@ cdef class Hints:
         cdef list before, targets = [node_id(local.hints[i]) for i in range(local.hint_count)]
         before = [(other, _counted_size(self.disk, other + object_key)) for other in targets]
         if target:
-            if not self.is_open and (record.dot_count > 1 or (record.dot_count and record.dots[0].touched)):
-                raise HintsFullError("this node keeps no earlier values until half of the members have heard of it")
             if after.hint_count == HINTS_MAX:
                 raise HintsFullError(f"the record already has hints for {HINTS_MAX} nodes")
             after.hints[after.hint_count] = target

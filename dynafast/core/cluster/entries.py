@@ -7,7 +7,7 @@ idempotent. This order cannot tell which of two starts of a node runs on an old 
 May not: read a clock, send anything, or decide anything about data.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Self, TypeGuard
 
@@ -154,6 +154,11 @@ class Entry:
         """Whether the node's last start ran release 0.6.0, or an earlier one."""
         return self.version < FIRST_VERSION
 
+    @property
+    def has_joined(self) -> bool:
+        """Whether the node has got a seat, or has become ready without one."""
+        return self.status is not Status.JOINING or bool(self.seats)
+
     def to_wire(self) -> dict[str, object]:
         """Return the map that is sent to other nodes and stored."""
         fields: dict[str, object] = {
@@ -184,6 +189,15 @@ class Entry:
         entry = decode(fields, EntryFields, "member entry")
         _checked_incarnation(entry)
         return cls(**entry)
+
+
+def joined(members: Collection[Entry]) -> list[Entry]:
+    """Return those of some *members* among which a majority or a half is counted.
+
+    A node that has not joined may never do so, and must not outvote those that have the data. Leaving it out is safe,
+    since it looks like a node that is admitted a moment later. If none of the members has joined, all of them count.
+    """
+    return [entry for entry in members if entry.has_joined] or list(members)
 
 
 def started_again(last: Entry, incarnation: bytes, **changes: object) -> Entry:

@@ -25,6 +25,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import FIRST_VERSION, Entry, Start
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership.introduction import Introduction
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Status, messages
 from dynafast.storage.interface import Batch
@@ -54,6 +55,7 @@ class Incarnations(BackgroundTask):
         self.telling = 0
         self._alone = len(cluster.membership.members()) == 1
         self._until_ns = 0  # when this start stops waiting for other nodes to respond; 0 until the first tick
+        self._is_accepted = False  # by all other members
         self._told: dict[int, Entry] = {own.version: own}  # version -> entry of this start, for the last versions
         self._called: dict[bytes, Start] = {}  # node -> the start of it that has called last
         self._linked: dict[bytes, bytes] = {}  # node -> the incarnation to which this node has a connection
@@ -66,8 +68,8 @@ class Incarnations(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Begin to take requests once the wait for other nodes is over. `Timekeeper` decides for which quorums."""
-        if self.runner.requests.starting and self._has_waited(now_ns):
-            self.runner.requests.starting = False
+        if self.runner.requests.starting and (self._has_waited(now_ns) or self._is_accepted):
+            self._serve()
 
     def heard(self) -> None:
         """Another node has told this one what it knows: serve if all other members have accepted this start.
@@ -75,6 +77,12 @@ class Incarnations(BackgroundTask):
         One member alone may not know that the data directory of this node is an old copy.
         """
         if len(self.cluster.linked_peers()) >= len(self.cluster.members()) - 1:
+            self._is_accepted = True
+            self._serve()
+
+    def _serve(self) -> None:
+        """Begin to take requests, unless this node is new, and too few members know it."""
+        if self.runner.component(Introduction).is_done:
             self.runner.requests.starting = False
 
     def _has_waited(self, now_ns: int) -> bool:

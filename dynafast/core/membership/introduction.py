@@ -1,11 +1,14 @@
-"""A joining node copies no data, and admits no other node, until half of the voting members have its entry on disk.
+"""A new node does nothing for its cluster until half of the voting members have its entry on disk.
 
-Garbage collection (GC) waits for every member, but only for those that the members know. Suppose that the only member
-which knew of a new node loses power, or is removed. GC then continues without the new node, and whatever it has
-copied would return with it, although it was deleted meanwhile.
+Until then it stays ``starting``: it serves no request and takes no hint. It also copies no data, and admits no node.
 
-Any W hosts must stay writable, so the node still takes the hint of a new write. It refuses one that brings an earlier
-value along, as a sibling or by a touch.
+Other nodes can only take account of the members that they know:
+
+* Garbage collection (GC) waits for every member. Suppose that the only member which knew of a new node loses power, or
+  is removed. GC then continues without the new node, and whatever it stores would return with it, although it was
+  deleted meanwhile.
+* A node that reaches all but W - 1 members concludes that it can see every write, as for the lag of a region. A write
+  could hide from it on one member and on a new node that only this member knows.
 """
 
 from functools import partial
@@ -13,9 +16,10 @@ from functools import partial
 from dynafast._ext.request.counting import half
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.entries import joined
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError
-from dynafast.protocol import Status, messages
+from dynafast.protocol import messages
 
 RESPONSE_MS = 3_000
 RETRY_NS = 1_000_000_000
@@ -26,14 +30,14 @@ class Introduction(BackgroundTask):
     """Sends the entry of a joining node to the members, and counts those that have synced it.
 
     Attributes:
-        is_done: whether this node may copy data. It stays `joining` until then.
+        is_done: whether this node may serve, and copy data. It stays `joining` until then.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._confirmed: set[bytes] = set()
         self._next_ns = 0
-        self.is_done = cluster.own.status is not Status.JOINING
+        self.is_done = cluster.own.has_joined
         self._count()
 
     def linked(self, peer: Peer) -> None:
@@ -57,9 +61,8 @@ class Introduction(BackgroundTask):
 
     def _count(self) -> None:
         self.is_done = self.is_done or self._is_known()
-        self.cluster.replica.hints.is_open = self.is_done
 
     def _is_known(self) -> bool:
         others = [entry for entry in self.cluster.voting_members() if entry.id != self.cluster.own.id]
-        settled = {entry.id for entry in others if entry.status is not Status.JOINING}
-        return len(settled & self._confirmed) >= half(len(settled))
+        counted = {entry.id for entry in joined(others)}
+        return len(counted & self._confirmed) >= half(len(counted))

@@ -6,7 +6,8 @@ clients prove nothing about that, since the faults change while a request is in 
 island a put and a get for every partition, and judges the responses that come while the island is still the same.
 With a primary region, an island that has all voting seats of a key must also take an atomic change.
 
-Only a minority in which every node has restarted may refuse those, and so may nodes whose clocks disagree.
+Only a minority in which every node has restarted may refuse those, and so may nodes whose clocks disagree. A new node
+of which too few members have heard does not count as a host, but the others of its island must serve.
 """
 
 from collections import Counter
@@ -15,6 +16,7 @@ from functools import partial
 from itertools import count, cycle
 from typing import Any, NamedTuple
 
+from dynafast.core.membership.introduction import Introduction
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.belonging import are_most_hosts
 from dynafast.sim.checks.clocks import LEAD_SLACK_NS
@@ -89,7 +91,9 @@ class AvailabilityWatch:
     def _islands(self) -> list[Island]:
         found: list[Island] = []
         for host in self._sim.running:
-            if not any(host.process in island.processes for island in found) and (island := self._island_of(host)):
+            if _is_unknown(host) or any(host.process in island.processes for island in found):
+                continue
+            if island := self._island_of(host):
                 found.append(island)
         return found
 
@@ -105,19 +109,19 @@ class AvailabilityWatch:
         ):
             return None
         links = tuple(peer.link for other in hosts for peer in other.node.cluster.view.peers if peer.usable)
-        return Island(tuple(other.running for other in hosts), entries, links)
+        return Island(tuple(other.running for other in hosts if not _is_unknown(other)), entries, links)
 
     def _probe(self, island: Island) -> None:
         sim, cluster = self._sim, island.processes[0].node.cluster
         ids = {process.id for process in island.processes}
-        members = cluster.members()
+        reaches_all = len(_reached(island.processes[0].host)) == len(cluster.members())
         for (partition, key), process in zip(self._new_keys(), cycle(island.processes)):
             local = process.node.cluster.local_members()
             # A host counts as reachable if all of its workers are.
             hosts = len({entry.host for entry in local} - {entry.host for entry in local if entry.id not in ids})
             if _is_being_filled(process, partition):
                 continue
-            if len(ids) == len(members) and len(cluster.seats.lost.get(partition, ())) < _unowned(process, partition):
+            if reaches_all and len(cluster.seats.lost.get(partition, ())) < _unowned(process, partition):
                 continue  # a seat is moving between healthy nodes, and clients retry until it has arrived
             requests: list[tuple[Op, list[Any]]] = []
             if hosts >= sim.options.w:
@@ -201,6 +205,10 @@ def _waits_needlessly(island: Island, process: Process) -> bool:
     return is_beside_one or are_most_hosts(process.host, {one.id for one in island.processes})
 
 
+def _is_unknown(host: Host) -> bool:
+    return not host.node.runner.component(Introduction).is_done
+
+
 def _reached(host: Host) -> set[bytes]:
     return {peer.id for peer in host.node.cluster.view.peers if peer.usable}
 
@@ -231,7 +239,7 @@ def _is_being_filled(process: Process, partition: int) -> bool:
 def _is_healthy(host: Host) -> bool:
     """Whether a node takes requests, can read and write, and believes that of the peers that it reaches."""
     cluster, requests = host.node.cluster, host.node.coordinator
-    if not host.awake or requests.starting or requests.draining or cluster.clock.ahead:
+    if not host.awake or (requests.starting and not _is_unknown(host)) or requests.draining or cluster.clock.ahead:
         return False
     if host.disk.full or host.disk.unreadable or cluster.replica.corrupt_partitions:
         return False

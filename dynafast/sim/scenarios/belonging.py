@@ -77,7 +77,6 @@ def only_a_lost_member_knows_a_new_node(cluster: ScenarioCluster) -> None:
     enter(cluster.sim, new, None, change=new)
     cluster.until(lambda: new in cluster.hosts, "the member admits the new node")
     cluster.wait(STARTED_S)
-    cluster.put(seed, b"fresh", b"order")
     stored = next(key for key in keys if cluster.stores(seed, key))
     cluster.history(stored).begin_write(bytes(16), b"blind", NOTHING, overwrite=False, client="blind")
     cluster.ask(seed, Op.PUT, stored, b"blind", None, bytes(16), None)
@@ -87,6 +86,23 @@ def only_a_lost_member_knows_a_new_node(cluster: ScenarioCluster) -> None:
         cluster.delete(others[0], key)
     cluster.until(lambda: not any(cluster.stores(one, key) for one in others for key in keys), "GC has run")
     cluster.expect(b"private" not in cluster.outcome(*keys), "the old value stays deleted")
+
+
+@shaped(nodes=5)
+def two_members_serve_beside_an_unknown_node(cluster: ScenarioCluster) -> None:
+    """A node joins through two members that are cut off. It refuses to be a fallback, and they serve without it."""
+    pair, others = cluster.hosts[:2], cluster.hosts[2:]
+    cluster.cut_off(pair)
+    new = cluster.sim.make_host()
+    cluster.part([new], others)
+    cluster.sim.begin_change(new)
+    enter(cluster.sim, new, None, change=new)
+    cluster.until(lambda: new in cluster.hosts, "a member admits the new node")
+    cluster.wait(STARTED_S)
+    cluster.expect(told(cluster.ask(new, Op.GET, KEY, {"r": 1})) == "starting", "the new node serves nothing")
+    watch = AvailabilityWatch(cluster.sim)
+    watch.probe()
+    cluster.expect(watch.served >= cluster.sim.options.partitions, "the two members take a put of any key")
 
 
 def snapshot_before_a_collection(cluster: ScenarioCluster) -> None:

@@ -5,7 +5,7 @@ from dynafast.core.membership.leave import Leave
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import Function, applied, around
 from dynafast.sim.checks.regions import RegionWatch
-from dynafast.sim.faults.operators import enter
+from dynafast.sim.faults.operators import enter, told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, ScenarioCluster, shaped
 from dynafast.storage.interface import Batch, Family
@@ -47,6 +47,40 @@ def keeper_of_hints_dies(cluster: ScenarioCluster) -> None:
     cluster.take_down(east[0])
     cluster.unite()
     _expect_small_lag(cluster, west[0])
+
+
+@shaped(nodes=7, regions=2, distance_ms=40, w=1)
+def unknown_node_is_asked_to_write_alone(cluster: ScenarioCluster) -> None:
+    """With W=1, a new node is cut off as soon as it is admitted. No member could count its writes in the lag."""
+    _begin(cluster)
+    new = cluster.sim.make_host(zone=cluster.sim.facts.regions[EAST])
+    cluster.sim.begin_change(new)
+    enter(cluster.sim, new, None, change=new)
+    cluster.sim.wait(lambda: None if new.up else "the node is admitted", every_ns=10_000)
+    cluster.cut_off([new])
+    cluster.expect(not any(new.id in one.node.cluster.peers for one in cluster.besides(new)), "no member knows it")
+    _put_unless_refused(cluster, new)
+
+
+@two_regions
+def unknown_node_is_asked_to_keep_a_hint(cluster: ScenarioCluster) -> None:
+    """A node joins through a member that is cut off. The others miss only one host, which cannot hide a write."""
+    (seed, *_), _ = _begin(cluster)
+    cluster.cut_off([seed])
+    new = cluster.sim.make_host(zone=cluster.sim.facts.regions[EAST])
+    cluster.part([new], cluster.besides(seed))
+    cluster.sim.begin_change(new)
+    enter(cluster.sim, new, None, change=new)
+    cluster.until(lambda: new in cluster.hosts, "the member admits the new node")
+    cluster.wait(NOTICED_S)
+    _put_unless_refused(cluster, seed)
+
+
+def _put_unless_refused(cluster: ScenarioCluster, host: Host) -> None:
+    """Write `KEY` if a node takes writes, and wait until a lag that misses the write would show."""
+    if told(cluster.ask(host, Op.PUT, b"trial", b"", None, bytes(16), None)) == "ok":
+        cluster.put(host, KEY, b"ada")
+    cluster.wait(60)
 
 
 @two_regions

@@ -6,6 +6,7 @@ from typing import Any
 
 from dynafast.core.cluster import state
 from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.introduction import Introduction
 from dynafast.core.membership.milestones import Milestones
 from dynafast.protocol.messages import TimeReport
@@ -37,9 +38,14 @@ def _without_reserve(**given: Any) -> Batch:
     return replace(Batch(**given), frees_space=False)
 
 
-def _taking_all_hints(count: Function, introduction: Introduction) -> None:
-    count(introduction)
-    introduction.cluster.replica.hints.is_open = True
+def _serving_anyhow(incarnations: Incarnations) -> None:
+    incarnations.runner.requests.starting = False
+
+
+def _serving_once_one_knows(incarnations: Incarnations) -> None:
+    introduction = incarnations.runner.component(Introduction)
+    if introduction.is_done or introduction._confirmed:
+        _serving_anyhow(incarnations)
 
 
 REVIVED = ("collected-safely", "no-value-back", "delete-holds", *expecting("stays deleted"))
@@ -58,7 +64,15 @@ BUGS = {
         "only-a-lost-member-knows-a-new-node", REVIVED, instead(Introduction, "_is_known", lambda _: True)
     ),
     "sibling-before-known": Bug(
-        "only-a-lost-member-knows-a-new-node", REVIVED, around(Introduction, "_count", _taking_all_hints)
+        "only-a-lost-member-knows-a-new-node", REVIVED, instead(Incarnations, "_serve", _serving_anyhow)
+    ),
+    "write-before-known": Bug(
+        "unknown-node-is-asked-to-write-alone", ("lag-is-bound",), instead(Incarnations, "_serve", _serving_anyhow)
+    ),
+    "hint-once-one-member-knows": Bug(
+        "unknown-node-is-asked-to-keep-a-hint",
+        ("lag-is-bound",),
+        instead(Incarnations, "_serve", _serving_once_one_knows),
     ),
     "writes-leave-no-milestone": Bug(
         "snapshot-before-a-write", ("copy-is-known",), instead(Milestones, "tick", nothing)
