@@ -310,7 +310,7 @@ ROOMS = {
     "storage": ["base", "native", "storage.interface"],
     "config": ["base"],
     "scripts": ["base", "native", "core"],
-    "shell": ["base", "native", "core"],
+    "shell": ["base", "native", "core", "storage.interface"],
     "net": ["base", "native", "core", "scripts", "security", "shell", "storage", "storage.interface", "config"],
     "native.sim": [],
     "sim": ["base", "native", "native.sim", "client", "core", "dynamodb", "shell", "storage", "storage.interface"],

@@ -20,6 +20,11 @@ def by_host(members: Iterable[Member]) -> dict[str, list[Member]]:
     return hosts
 
 
+def has_joined(member: Member) -> bool:
+    """Whether a member has got a seat, or has become ready without one."""
+    return bool(member.get("joined", True))
+
+
 def may_lose_host(staying: Mapping[Any, int], region: object, replicas: int, *, closing: bool) -> bool:
     """Whether a host may go without ``--accept-loss``. Its region must keep a host for each replica.
 

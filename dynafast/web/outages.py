@@ -6,7 +6,7 @@ from dynafast.client.secure import SCHEME
 from dynafast.protocol import Status
 from dynafast.protocol.address import host_of, is_loopback
 from dynafast.text.advice import Blank, command_line
-from dynafast.text.hosts import Member, by_host, removal_flag, silent_regions, worker_index
+from dynafast.text.hosts import Member, by_host, has_joined, removal_flag, silent_regions, worker_index
 
 
 def _workers_count(host: str, members: Sequence[Member]) -> int | None:
@@ -39,12 +39,14 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
             warning += f" at {dead[0]['address']}, and is still joining. If it runs, check its --listen and --advertise"
         if not all("replaceable" in node for node in dead):
             yield f"{warning}. The other nodes do not consider it down."
+        elif not any(map(has_joined, dead)):
+            yield f"{warning}. Otherwise remove it: {_removal(name, seed, access)}"
         elif all(node["replaceable"] for node in dead):
             yield f"{warning}. If it is lost: {_serving(options, seed, access)}"
         else:
             yield (
                 f"{warning}. It may have the only copy of some writes, so start it if you can. If it is lost, remove "
-                f"it before you add a machine: {_removal(name, seed, access)}"
+                f"it before you add a machine: {_removal(name, seed, access, '--accept-loss')}"
             )
 
 
@@ -62,8 +64,8 @@ def _serving(options: list[object], seed: str, access: Collection[str]) -> str:
     return command_line(*words)
 
 
-def _removal(name: str, seed: str, access: Collection[str], flag: str = "--accept-loss") -> str:
-    words = ["dynafast", "remove", name, flag, "--at"]
+def _removal(name: str, seed: str, access: Collection[str], *flags: str) -> str:
+    words = ["dynafast", "remove", name, *flags, "--at"]
     if "certs" in access:
         return command_line(*words, SCHEME + seed, "--ca", Blank("<FILE>"), "--token", Blank("<TOKEN>"))
     return command_line(*words, seed)

@@ -80,6 +80,12 @@ def test_a_joining_node_that_does_not_respond_may_have_the_wrong_address(status)
     assert ("at 127.0.0.1:7411" in warning and "--advertise" in warning) == (status == "joining")
 
 
+def test_a_node_that_never_joined_is_to_be_removed():
+    dead = DEAD | {"host": "n2", "status": "joining", "joined": False}
+    [warning] = outage_warnings([MEMBER, dead], [])
+    assert warning.endswith(f"--advertise. Otherwise remove it: dynafast remove n2 --at '{MEMBER['address']}'")
+
+
 @pytest.mark.parametrize(
     ("address", "other", "count"),
     [

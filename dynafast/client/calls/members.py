@@ -14,7 +14,7 @@ from dynafast.client.calls.base import Step
 from dynafast.client.calls.scan import ScanCalls
 from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
 from dynafast.protocol import Op, Status
-from dynafast.text.hosts import Member, by_host, may_lose_host
+from dynafast.text.hosts import Member, by_host, has_joined, may_lose_host
 
 _Change = Generator[Step, Any, dict[str, Any]]
 _REMOVALS = (Op.REMOVE, Op.FAILOVER)
@@ -123,8 +123,11 @@ def _check_states(op: Op, host: str, nodes: Sequence[Member]) -> None:
 
 def _check_enough_hosts(op: Op, host: str, status: dict[str, Any]) -> None:
     """Raise RefusedError if the nodes would refuse the last worker of *host*, since too few hosts would be left."""
+    if not any(has_joined(member) for member in status["members"] if member["host"] == host):
+        return
     regions = {member["host"]: member.get("region") for member in status["members"]}
-    others = {member["host"] for member in status["members"] if member["status"] != Status.LEAVING} - {host}
+    present = [member for member in status["members"] if has_joined(member) or member["alive"]]
+    others = {member["host"] for member in present if member["status"] != Status.LEAVING} - {host}
     staying = Counter(regions[other] for other in others)
     region = regions[host]
     replicas = status["cluster"]["replicas"]

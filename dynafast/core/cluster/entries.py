@@ -192,7 +192,7 @@ class Entry:
 
 
 def joined(members: Collection[Entry]) -> list[Entry]:
-    """Return those of some *members* among which a majority or a half is counted.
+    """Return those of some *members* that have joined, among which witnesses and hosts are counted.
 
     A node that has not joined may never do so, and must not outvote those that have the data. Leaving it out is safe,
     since it looks like a node that is admitted a moment later. If none of the members has joined, all of them count.

@@ -6,6 +6,7 @@ both removed would vouch for each other, and one wrong clock would set the time.
 
 from dataclasses import dataclass
 
+from dynafast.core.cluster.entries import joined
 from dynafast.core.cluster.state import ClusterState
 
 
@@ -24,9 +25,9 @@ class Witnesses:
 
 
 def witnesses_of(cluster: ClusterState) -> Witnesses:
-    """Return the witnesses of a node, by the members that it knows."""
-    voting = frozenset(entry.host for entry in cluster.voting_members())
-    local = frozenset(entry.host for entry in cluster.local_members())
+    """Return the witnesses of a node, by the members that it knows to have joined."""
+    voting = frozenset(entry.host for entry in joined(cluster.voting_members()))
+    local = frozenset(entry.host for entry in joined(cluster.local_members()))
     is_primary = cluster.facts.primary is not None and local == voting
     has_region = bool(cluster.facts.regions) and len(local) > 1 and not is_primary
     return Witnesses(voting, local if has_region else frozenset())

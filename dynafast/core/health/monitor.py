@@ -17,7 +17,7 @@ from enum import Enum
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
-from dynafast.core.cluster.entries import Entry
+from dynafast.core.cluster.entries import Entry, joined
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.health.outliers import Outliers
@@ -163,12 +163,14 @@ class HealthMonitor(BackgroundTask):
         local = cluster.local_members()
         others = [entry for entry in local if cluster.peers[entry.id].link is not None]
         self.outliers.judge([entry for entry in others if entry.host != cluster.own.host], now_ns)
-        self.reached_local_hosts = len({entry.host for entry in local if self._is_usable(entry.id)})
+        reached = {entry.host for entry in local if self._is_usable(entry.id)}
+        self.reached_local_hosts = len(reached)
         self.reached_hosts = len({entry.host for entry in members if self._is_usable(entry.id)})
         slow = self._count_votes(members)
         for id, peer in cluster.peers.items():
             peer.slow = id in slow
-        self._follow(self._diagnose(hosts=len({entry.host for entry in local})), now_ns)
+        missing = {entry.host for entry in joined(local)} - reached
+        self._follow(self._diagnose(missing_hosts=len(missing)), now_ns)
         self._check_store(now_ns)
 
     def _count_votes(self, members: list[Entry]) -> set[bytes]:
@@ -187,14 +189,14 @@ class HealthMonitor(BackgroundTask):
         region_of = self.cluster.facts.region_of
         return voter.host != entry.host and region_of(voter.zone) == region_of(entry.zone)
 
-    def _diagnose(self, *, hosts: int) -> Fault | None:
+    def _diagnose(self, *, missing_hosts: int) -> Fault | None:
         if self.cluster.clock.ahead:
             return Fault.CLOCK_AHEAD
         requests = self.runner.requests
         if not (requests.starting or requests.may_coordinate(self.cluster.facts.quorums.usual)):
             return Fault.UNVOUCHED
         # The hosts that this node cannot reach may all be dead. But it has no majority for any key then either.
-        if self.reached_local_hosts < majority(self.cluster.local_view.most) <= hosts - self.reached_local_hosts:
+        if self.reached_local_hosts < majority(self.cluster.local_view.most) <= missing_hosts:
             return Fault.CUT_OFF
         reports = self._local_reports()
         most_hosts = max((report.hosts for id, report in reports.items() if self._is_usable(id)), default=0)

@@ -30,7 +30,7 @@ class Readiness:
             return Fault.PARTLY_CUT_OFF.value
         reached = [entry for entry in cluster.local_members() if entry.id != own.id and cluster.peers[entry.id].usable]
         hosts = len({entry.host for entry in (own, *reached)})
-        needed = min(cluster.local_view.quorums.usual, cluster.local_view.most)
+        needed = min(cluster.local_view.quorums.usual, cluster.quorum_hosts())
         if hosts < needed:
             return f"a quorum needs {needed} hosts, and this node reaches {hosts}"
         if not self._runner.requests.may_coordinate(cluster.facts.quorums.usual):

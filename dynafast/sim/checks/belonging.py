@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Any
 
-from dynafast.core.cluster.entries import Entry
+from dynafast.core.cluster.entries import Entry, joined
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.operators import OperatorRequest, told
@@ -22,14 +22,14 @@ KEYS_COUNT = 4  # of each look, so that some have their replicas among these nod
 
 
 def are_most_hosts(host: Host, ids: Collection[bytes]) -> bool:
-    """Whether some nodes are on most voting hosts that *host* knows, or on most of several in its region."""
+    """Whether some nodes are on most voting hosts that *host* knows to have joined, or of several in its region."""
     cluster = host.node.cluster
 
     def are_most(members: list[Entry], least: int) -> bool:
         count = len({entry.host for entry in members if entry.id in ids})
         return count >= least and 2 * count > len({entry.host for entry in members})
 
-    return are_most(cluster.voting_members(), 1) or are_most(cluster.local_members(), 2)
+    return are_most(joined(cluster.voting_members()), 1) or are_most(joined(cluster.local_members()), 2)
 
 
 def watch_apart(sim: SimulatedCluster, apart: list[Host]) -> None:

@@ -13,7 +13,7 @@ from statistics import median_low
 from typing import Protocol
 
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
-from dynafast.core.cluster.entries import Entry
+from dynafast.core.cluster.entries import Entry, joined
 from dynafast.core.cluster.state import ClusterState
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
 
@@ -115,7 +115,7 @@ class ClockWatch:
 
         With a primary, only its machines count. Without one, so do those that are no longer members.
         """
-        voters = cluster.voting_members()
+        voters = joined(cluster.voting_members())
         if hosts := self._fastest_of_hosts(voters):
             self.allow(median_low(hosts))
         if not cluster.facts.primary and len(self._fastest) > len(voters) // 2:
@@ -134,7 +134,7 @@ class ClockWatch:
 
         A single host is not most of anything, even if it is all of its region.
         """
-        if len(hosts := self._fastest_of_hosts(cluster.local_members())) > 1:
+        if len(hosts := self._fastest_of_hosts(joined(cluster.local_members()))) > 1:
             self._in_a_region_ns = max(self._in_a_region_ns, median_low(hosts))
 
     def allows_for_region(self, steady_ns: int, cluster: ClusterState) -> bool:

@@ -10,6 +10,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any, cast
 
+from dynafast.core.cluster.entries import joined
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.errors import CorruptRecordError
 from dynafast.sim.checks import excuses
@@ -163,7 +164,7 @@ class RegionWatch:
         if host.node.coordinator.starting:  # it serves nothing yet. At a new address, that lasts for several seconds
             return False
         on_time = {other.id for other in self._sim.running if other.skew_ms >= 0}
-        members = cluster.local_members()
+        members = joined(cluster.local_members())
         reached = {entry.host for entry in members if entry.id in on_time and cluster.peers[entry.id].usable}
         return len(reached) > 1 and 2 * len(reached) > len({entry.host for entry in members})
 

@@ -110,13 +110,17 @@ def join(sim: SimulatedCluster, rng: Random) -> str:
     return host.name
 
 
+def _has_company(sim: SimulatedCluster, host: Host) -> bool:
+    """Whether a region keeps another machine. Only `close_region` takes the last, since it also moves the clients."""
+    staying = [other for other in sim.hosts if other.region == host.region and other.counts and not other.may_leave]
+    return not sim.options.regions or any(other is not host for other in staying)
+
+
 @fault("operators")
 def leave(sim: SimulatedCluster, rng: Random) -> str:
     """Let a node leave. Perhaps other disks lack the space for a while, and perhaps the operator cancels it."""
     host, at = a_host(sim, rng), a_host(sim, rng)
-    # Only `close_region` takes the last machine of a region, since it also brings the region's clients new ones.
-    staying = [other for other in sim.hosts if other.region == host.region and other.counts and not other.may_leave]
-    assume(not sim.options.regions or any(other is not host for other in staying))
+    assume(_has_company(sim, host))
     assume(sim.begin_change(host))
     could_leave, host.may_leave = host.may_leave, True
     course = sim.world.random(f"leave/{host.name}/{sim.world.now}")
@@ -183,7 +187,10 @@ def destroy(sim: SimulatedCluster, host: Host) -> Host:
 @fault("operators")
 def remove(sim: SimulatedCluster, rng: Random) -> str:
     """Let a machine die for good, and remove its node. Perhaps the machine comes back later."""
-    host = destroy(sim, a_host(sim, rng))
+    host = a_host(sim, rng)
+    # The cluster would let the last machine of a region go if that has not joined yet.
+    assume(_has_company(sim, host))
+    destroy(sim, host)
     host.counts, host.doomed = False, True
     back_ns = a_while(rng) if rng.random() < 0.5 else None
 

@@ -88,6 +88,21 @@ def only_a_lost_member_knows_a_new_node(cluster: ScenarioCluster) -> None:
     cluster.expect(b"private" not in cluster.outcome(*keys), "the old value stays deleted")
 
 
+@shaped(nodes=1)
+def only_host_restarts_after_a_failed_join(cluster: ScenarioCluster) -> None:
+    """A new node dies before it has a seat. The only host must not wait for it after a restart."""
+    [host] = cluster.hosts
+    cluster.put(host, KEY, b"milk")
+    new = cluster.join()
+    cluster.as_soon_as(lambda: len(host.node.cluster.members()) > 1, "the host hears of the new node")
+    cluster.bury(new)
+    cluster.wait(1)
+    host.restart()
+    cluster.wait(STARTED_S)
+    cluster.expect(told(cluster.ask(host, Op.GET, KEY, None)) == "ok", "the only host serves")
+    cluster.operate(host, Op.REMOVE, new.name, False)
+
+
 @shaped(nodes=5)
 def two_members_serve_beside_an_unknown_node(cluster: ScenarioCluster) -> None:
     """A node joins through two members that are cut off. It refuses to be a fallback, and they serve without it."""

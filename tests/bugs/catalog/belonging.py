@@ -4,7 +4,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from dynafast.core.cluster import state
+from dynafast.core.cluster import state, witnesses
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.incarnations import Incarnations
 from dynafast.core.membership.introduction import Introduction
@@ -73,6 +73,9 @@ BUGS = {
         "unknown-node-is-asked-to-keep-a-hint",
         ("lag-is-bound",),
         instead(Incarnations, "_serve", _serving_once_one_knows),
+    ),
+    "failed-join-is-a-witness": Bug(
+        "only-host-restarts-after-a-failed-join", expecting("the only host serves"), instead(witnesses, "joined", list)
     ),
     "writes-leave-no-milestone": Bug(
         "snapshot-before-a-write", ("copy-is-known",), instead(Milestones, "tick", nothing)
