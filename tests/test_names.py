@@ -10,7 +10,7 @@ from tests.sources import ROOT
 
 # What the source still has of each retired word: a pattern, the word to use instead, and today's count.
 RETIRED = [
-    (r"(un)?answer(s|ed|ing)?", "response, respond", 430),
+    (r"(un)?answer(s|ed|ing)?", "response, respond", 427),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 23),
     (r"folders?", "directory", 248),
