@@ -80,7 +80,7 @@ def _put_unless_refused(cluster: ScenarioCluster, host: Host) -> None:
     """Write `KEY` if a node takes writes, and wait until a lag that misses the write would show."""
     if told(cluster.ask(host, Op.PUT, b"trial", b"", None, bytes(16), None)) == "ok":
         cluster.put(host, KEY, b"ada")
-    cluster.wait(60)
+        cluster.wait(60)
 
 
 @two_regions
