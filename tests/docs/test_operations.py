@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 EVENT = re.compile(r"[a-z]+(\.[a-z_-]+)+")
 # The functions whose texts are for operators.
 WARNINGS = {
-    "dynafast/core/cluster/placement.py": {"place", "_hosts", "_fair_shares", "_warn_of_zones"},
+    "dynafast/core/cluster/placement.py": {"place", "_hosts", "_heavy_hosts", "_heavy_zones"},
     "dynafast/core/health/alarms.py": {"sentences"},
     "dynafast/cli/inspect.py": {"_warnings"},
     "dynafast/web/sentences.py": {"_bad", "_waiting", "_work"},

@@ -277,28 +277,29 @@ def _missed(rate: Fraction) -> Fraction:
     return Fraction(left, one)
 
 
-def _heavy_hosts(hosts: Sequence[_Host], targets: int) -> list[str]:
-    """Return a warning for each host whose weight asks for more than one replica per partition."""
+def _heavy_hosts(hosts: Sequence[_Host], targets: int) -> Iterator[str]:
+    """Yield a warning for each host whose weight asks for more than one replica per partition."""
     whole = sum(host.weight for host in hosts)
-    return [
-        f"host {host.label} has {100 * host.weight / whole:.0f} % of the weight, "
-        "but can hold only one replica of each partition"
-        for host in sorted(hosts, key=lambda host: -host.weight)
-        if targets * host.weight > whole
-    ]
+    for host in sorted(hosts, key=lambda host: -host.weight):
+        if targets * host.weight > whole:
+            yield (
+                f"host {host.label} has {100 * host.weight / whole:.0f} % of the weight, "
+                "but can hold only one replica of each partition"
+            )
 
 
-def _heavy_zones(hosts: Sequence[_Host], shares: Sequence[Fraction], targets: int, *, is_beside_0_6: bool) -> list[str]:
-    """Return a warning if one of several zones holds so many replicas that the others are no majority."""
+def _heavy_zones(
+    hosts: Sequence[_Host], shares: Sequence[Fraction], targets: int, *, is_beside_0_6: bool
+) -> Iterator[str]:
+    """Yield a warning if one of several zones holds so many replicas that the others are no majority."""
     totals = _zone_totals(hosts, shares)
     heaviest = max(sorted(totals), key=lambda zone: totals[zone])
     held = ceil(totals[heaviest])
     if len(totals) == 1 or held == 1 or 2 * held < targets:
-        return []
-    warning = f"zone {heaviest} holds {held} of the {targets} replicas of some partitions"
-    if is_beside_0_6 and held > _zone_limit(hosts, targets):
-        return [f"{warning}, as long as any member runs release 0.6.0"]
-    return [f"{warning}, so its loss leaves them no majority"]
+        return
+    is_temporary = is_beside_0_6 and held > _zone_limit(hosts, targets)
+    rest = "as long as any member runs release 0.6.0" if is_temporary else "so its loss leaves them no majority"
+    yield f"zone {heaviest} holds {held} of the {targets} replicas of some partitions, {rest}"
 
 
 def _full_hosts(hosts: Sequence[_Host], shares: Sequence[Fraction], targets: int) -> tuple[str, ...]:
