@@ -13,7 +13,6 @@ cdef class Hints:
     cdef object disk
     cdef readonly dict pending      # target -> [number of hints, bytes]
     cdef readonly uint64_t bytes_max
-    cdef public bint is_open        # whether old values are taken too: see `dynafast.core.membership.introduction`
     cdef int add(self, bytes object_key, Record record, Local *local, uint64_t target) except -1
     cdef int replace(self, bytes target, bytes object_key, Record held, Local *local, object others) except -1
     cdef list put_removal(self, object batch, bytes object_key, object targets)

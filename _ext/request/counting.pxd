@@ -26,6 +26,13 @@ cdef struct Tally:
     int replicas                    # distinct seats on distinct hosts
 
 
+cdef enum Gap:                      # the part of a quorum above N that the votes do not meet
+    NO_GAP
+    ALL_REGIONS
+    OTHER_REGION
+    OWN_REGION
+
+
 cdef class Quorums:
     cdef readonly int n, r, w
     cdef readonly object regions
@@ -81,3 +88,14 @@ cdef inline int hosts_needed(int wanted, int hosts) noexcept:
 cdef inline bint reaches(Tally tally, int wanted, int needed) noexcept:
     """Whether the votes have *wanted* seats, of which *needed* are on distinct hosts."""
     return tally.replicas >= needed and tally.seats >= wanted
+
+
+cdef inline Gap gap_across_regions(
+    Tally everywhere, int wanted, int needed, Tally local, int local_wanted, int local_needed, bint has_remote_vote
+) noexcept:
+    """Judge a quorum above N. It includes a vote from another region, and a quorum of its own region."""
+    if not reaches(everywhere, wanted, needed):
+        return ALL_REGIONS
+    if not has_remote_vote:
+        return OTHER_REGION
+    return NO_GAP if reaches(local, local_wanted, local_needed) else OWN_REGION

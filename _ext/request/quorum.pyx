@@ -25,6 +25,9 @@ from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
 from dynafast._ext.request.counting cimport (
+    NO_GAP,
+    OTHER_REGION,
+    Gap,
     SeatMask,
     Tally,
     Votes,
@@ -32,6 +35,7 @@ from dynafast._ext.request.counting cimport (
     begin_votes,
     count_bits,
     count_votes,
+    gap_across_regions,
     hosts_needed,
     missing,
     reaches,
@@ -307,14 +311,9 @@ cdef class Quorum(NodeOperation):
 
     cdef bint has(self, int least, int wanted, bint pending, bint primaries, bint synced) noexcept:
         """Whether `tally` has *wanted* seats, of which *least* are on distinct hosts."""
-        cdef int local = self.table.local_quorum
         if wanted <= self.view.replicas:
             return reaches(self.tally(self.view.scope, primaries, pending, synced), wanted, least)
-        return (
-            reaches(self.tally(self.scope, primaries, pending, synced), wanted, least)
-            and reaches(self.tally(self.view.scope, primaries, pending, synced), local, self.hosts_for(local))
-            and _has_remote_vote(self, pending, synced)
-        )
+        return _gap(self, least, wanted, pending, primaries, synced) == NO_GAP
 
     cdef bint enough(self, bint primaries, bint pending) noexcept:
         """Whether the answers make the quorum; with *primaries*, the part of it that may not come from fallbacks.
@@ -353,7 +352,7 @@ cdef class Quorum(NodeOperation):
             return (Lack(what, "all-regions" if spans else ""), *numbers)
         if not spans:
             return None
-        if not _has_remote_vote(self, pending, synced):
+        if _gap(self, least, wanted, pending, primaries, synced) == OTHER_REGION:
             return Lack(what, "other-region"), 1, 0
         numbers = self.short_of(what, self.hosts_for(local), local, pending, primaries, synced)
         return numbers and (numbers[0]._replace(scope="own-region"), *numbers[1:])
@@ -569,6 +568,20 @@ cdef inline bint _awaits_suspected(Quorum quorum) noexcept:
         if quorum.slots[i].state == ASKED and (<Peer>quorum.slots[i].peer).suspected:
             return True
     return False
+
+
+cdef Gap _gap(Quorum quorum, int least, int wanted, bint pending, bint primaries, bint synced) noexcept:
+    """Judge a quorum above N. The arguments are those of `Quorum.has`."""
+    cdef int local = quorum.table.local_quorum
+    return gap_across_regions(
+        quorum.tally(quorum.scope, primaries, pending, synced),
+        wanted,
+        least,
+        quorum.tally(quorum.view.scope, primaries, pending, synced),
+        local,
+        quorum.hosts_for(local),
+        _has_remote_vote(quorum, pending, synced),
+    )
 
 
 cdef bint _has_remote_vote(Quorum quorum, bint pending, bint synced) noexcept:
