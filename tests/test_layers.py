@@ -374,7 +374,7 @@ def test_public_import_and_blocking_client_stay_light() -> None:
     """Names in the client's rooms that would load a heavy package at import."""
     heavy = {"trio", "anyio", "structlog", "rocksdict", "click", "rich", "ssl", "cryptography", "jwt"}
     for path in [ROOT / "dynafast/__init__.py", *(ROOT / "dynafast/client").rglob("*.py")]:
-        if path.stem in ("streams", "on_asyncio", "on_trio"):  # only `AsyncClient` imports them
+        if path.stem in ("streams", "on_asyncio", "on_trio", "task_transport"):  # only tasks need them
             continue
         top = {module.split(".")[0] for module in python_imports(path)}
         assert top & heavy == set(), path

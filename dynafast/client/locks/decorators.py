@@ -1,14 +1,12 @@
 """The lock of a `Client` as a decorator, of any kind of function. `async_decorators` says when it is held."""
 
 import inspect
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Generator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from copy import copy
-from functools import partial, wraps
+from functools import wraps
 from typing import Any
 
-from dynafast._ext.client.core import Core
-from dynafast.client.calls import Call, CallSteps
 from dynafast.client.locks.aio import AsyncLock
 from dynafast.client.locks.async_decorators import (
     Function,
@@ -19,7 +17,6 @@ from dynafast.client.locks.async_decorators import (
     locked_async_generator,
     locked_coroutine,
 )
-from dynafast.client.transports import Transport
 
 
 def decorated(lock: AbstractContextManager[int], function: Function) -> Function:
@@ -62,47 +59,8 @@ def _is_made_context_manager(function: Function, result: object) -> bool:
 
 def _for_tasks(lock: Any) -> AsyncLock:
     """Return a lock that a task can await, with the arguments and the connections of a blocking one."""
-    transport = _TaskTransport(lock._transport)
+    # This loads anyio, which most users of the blocking client do not need.
+    from dynafast.client.locks.task_transport import TaskTransport
+
+    transport = TaskTransport(lock._transport)
     return AsyncLock(transport, lock._name, lock._ttl_s, timeout=lock._wait_s, renew=lock._renews)
-
-
-class _TaskTransport:
-    """Lets a task use the transport of a blocking client.
-
-    Its requests block the event loop, as all of that client's do. Its pauses do not, so that a task which waits for a
-    lock lets the holder finish.
-    """
-
-    def __init__(self, blocking: Transport) -> None:
-        self._blocking = blocking
-
-    @property
-    def _core(self) -> Core:
-        return self._blocking._core
-
-    async def run[T](self, begin: Callable[[Call], CallSteps[T]], *, size: int = 0) -> T:
-        return self._blocking.run(begin, size=size)
-
-    async def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
-        self._blocking.run_last(begin)
-
-    def needed(self) -> AbstractContextManager[None]:
-        return self._blocking.needed()
-
-    async def sleep(self, seconds: float) -> None:
-        import anyio  # here: only a task needs it
-
-        await anyio.sleep(seconds)
-
-    def repeating(self, pause_s: float, step: Callable[[], Awaitable[float | None]]) -> AbstractContextManager[None]:
-        return self._blocking.repeating(pause_s, partial(_without_loop, step))
-
-
-def _without_loop[T](step: Callable[[], Awaitable[T]]) -> T:
-    """Run a coroutine that awaits only `_TaskTransport.run`, and so is never suspended."""
-    try:
-        step().__await__().send(None)
-    except StopIteration as end:
-        result: T = end.value
-        return result
-    raise AssertionError("a renewal has waited for an event loop")
