@@ -1,7 +1,7 @@
 """How ``dynafast dev kill`` and its variants reach the process that runs the nodes.
 
-That process listens on the Unix sockets with which it claims its ports (`dynafast.testing.ports`). They have no
-permissions, so both sides check the user. A connection carries one line of JSON each way.
+That process listens on the Unix sockets with which it claims its ports (`dynafast.testing.ports`). On Linux they have
+no permissions, so both sides check the user. A connection carries one line of JSON each way.
 """
 
 import json
@@ -15,8 +15,8 @@ from typing import Any
 
 from dynafast.errors import ConfigError, DynafastError, NotReachedError
 from dynafast.protocol.address import is_loopback, parse_address
+from dynafast.testing import ports
 from dynafast.testing.dev import DevCluster, is_former
-from dynafast.testing.ports import socket_name
 from dynafast.testing.processes import ClusterError, Node
 
 POLL_S = 0.2
@@ -26,6 +26,9 @@ LINE_MAX = 1 << 16
 
 
 def _is_same_user(connection: socket.socket) -> bool:
+    if not ports.IS_LINUX:
+        # Only its owner may connect to the socket's file, which only the listening side is bound to.
+        return bool(os.stat(connection.getsockname() or connection.getpeername()).st_uid == os.getuid())
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("iII"))
     _, user, _ = struct.unpack("iII", credentials)
     return bool(user == os.getuid())
@@ -46,7 +49,7 @@ def _exchange(address: str, message: object) -> Any:
         return None
     with socket.socket(socket.AF_UNIX) as connection, suppress(OSError, ValueError):
         connection.settimeout(RESPONSE_S)
-        connection.connect(socket_name(parse_address(address).port))
+        connection.connect(ports.socket_name(parse_address(address).port))
         if _is_same_user(connection):
             _send(connection, message)
             return _receive(connection)

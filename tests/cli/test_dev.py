@@ -1,73 +1,27 @@
 """``dynafast dev`` with real processes, always on free ports."""
 
 import os
+import select
 import signal
 import socket
-import subprocess
-import sys
-from contextlib import closing, contextmanager, suppress
-from pathlib import Path
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from unittest.mock import Mock
 from urllib.request import ProxyHandler, build_opener
 
 import boto3
 import pytest
 import redis
 
-from dynafast.errors import ConfigError
+from dynafast.errors import ConfigError, NotReachedError
 from dynafast.protocol.address import parse_address
 from dynafast.testing import dev as library
+from dynafast.testing import remote
 from dynafast.testing.dev import DevCluster, Ports
+from dynafast.testing.ports import Claims
+from tests.cli.dev import dev
 from tests.cluster.load import eventually
-
-
-class Running:
-    """A process of ``dynafast dev`` that is ready. *rows* has the first word behind each name that it has printed."""
-
-    def __init__(self, process):
-        self.process = process
-        self.said = ""
-        while not (line := process.stdout.readline()).startswith("ready "):
-            assert line, process.stderr.read()
-            self.said += line
-        self.rows = dict(line.split()[:2] for line in self.said.partition("\n\n")[0].splitlines())
-        self.at = self.said.partition("export DYNAFAST_AT=")[2].split()[0]
-
-    def children(self):
-        pid = self.process.pid
-        return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-
-    def end(self, number, *, to_all=False):
-        """Send a signal, and return the exit status once all children are gone."""
-        children = self.children()
-        self.process.send_signal(number)
-        for child in children * to_all:
-            with suppress(ProcessLookupError):
-                os.kill(child, number)
-        status = self.process.wait(60)
-        eventually(lambda: not any(map(is_running, children)), "the children have ended")
-        return status
-
-
-def is_running(pid):
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    except OSError:
-        return False
-
-
-@contextmanager
-def dev(*options):
-    with subprocess.Popen(
-        [sys.executable, "-m", "dynafast", "dev", "--free-ports", *options],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
-    ) as process:
-        try:
-            yield Running(process)
-        finally:
-            process.kill()
 
 
 def fetch(url):
@@ -139,6 +93,31 @@ def test_a_taken_port_is_replaced_and_missing_extras_are_left_out(monkeypatch):
             assert cluster.servers == cluster.nodes
 
 
+@pytest.fixture(params=["abstract sockets", "socket files"])
+def any_system(request, monkeypatch):
+    with tempfile.TemporaryDirectory() as directory:
+        monkeypatch.setattr(tempfile, "tempdir", directory)
+        monkeypatch.setattr("dynafast.testing.ports.IS_LINUX", request.param == "abstract sockets")
+        yield
+
+
+@pytest.mark.usefixtures("any_system")
+def test_a_request_reaches_the_cluster_that_has_claimed_the_port():
+    claims = Claims()
+    address = f"127.0.0.1:{claims.claim()}"
+    cluster = Mock(claims=claims, nodes=[], exits=Mock(side_effect=[[], KeyboardInterrupt]))
+    with ThreadPoolExecutor() as pool:
+        requested = pool.submit(remote.request, [address], "kill", [])
+        select.select(claims.listeners, [], [], 30)
+        with pytest.raises(KeyboardInterrupt):
+            remote.serve(cluster, print)
+        assert requested.result() == []
+    claims.release()
+    with pytest.raises(NotReachedError):
+        remote.request([address], "kill", [])
+
+
+@pytest.mark.usefixtures("any_system")
 def test_a_dead_node_keeps_its_ports_from_another_cluster(monkeypatch):
     monkeypatch.setattr(library, "find_spec", lambda _: None)
     with DevCluster(1, [], None, Ports()) as first:
