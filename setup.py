@@ -4,6 +4,8 @@
 source by the path through the package. The load generator's codecs for other stores, ``bench/_ext``, are built only in
 a checkout on Linux, and are in no wheel.
 
+On a Python for which ``pyproject.toml`` requires no rocksdict, the modules that only nodes need are left out.
+
 Switches, read from the environment at build time:
 
 * ``DYNAFAST_DEBUG=1``: all checks on, even where the release build opts out, and no optimisation.
@@ -21,6 +23,7 @@ import filecmp
 import gc
 import hashlib
 import os
+import re
 import runpy
 import shutil
 import subprocess
@@ -30,7 +33,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
-runpy.run_path("dynafast/_python.py", run_name="__main__")  # an unsupported Python may have no Cython
+PYTHONS = runpy.run_path("dynafast/_python.py", run_name="__main__")  # an unsupported Python may have no Cython
 
 from Cython import __version__ as cython_version  # noqa: E402
 from Cython.Build.Dependencies import create_dependency_tree, cythonize  # noqa: E402
@@ -70,6 +73,9 @@ LEVELS = {
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
 # `dynafast bench` does not run there.
 LINUX_ONLY = ("storage/syncer.pyx", "storage/pacer.pyx", "wire/reactor.pyx", "load/*.pyx")
+# What clients, commands, copies and the gateway import. The modules that these cimport come with them.
+WITHOUT_NODES = ("client/*.pyx", "dynamodb/*.pyx", "load/*.pyx", "_ext/keys.pyx", "_ext/states.pyx")
+WITHOUT_NODES += ("data/values.pyx", "request/counting.pyx", "wire/connection.pyx")
 LINUX_FLAGS = [
     "-fno-plt",  # saves a jump in each call into Python or libc
     '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))',  # a module's initialisation is long, and runs once
@@ -233,7 +239,28 @@ def copy_atomically(source: Path, target: Path) -> None:
     temporary.replace(target)
 
 
+def runs_nodes() -> bool:
+    """Whether the package requires rocksdict on this Python."""
+    if sys.version.startswith(PYTHONS["FOR_NODES"]):
+        return True
+    limit = re.search(r"\"rocksdict.*; python_version < '3\.(\d+)'", Path("pyproject.toml").read_text(encoding="utf-8"))
+    return limit is None or sys.version_info.minor < int(limit[1])
+
+
+def with_cimported(modules: list[Path]) -> list[Path]:
+    """Return modules together with all those that they cimport, directly or not."""
+    found = list(modules)
+    for module in found:
+        for header in create_dependency_tree(quiet=True).all_dependencies(module.as_posix()):
+            source = Path(os.path.relpath(header)).with_suffix(".pyx")
+            if source.is_relative_to("dynafast") and source.exists() and source not in found:
+                found.append(source)
+    return sorted(found)
+
+
 sources = sorted(Path("dynafast/_ext").rglob("*.pyx"))
+if not runs_nodes():
+    sources = with_cimported([path for path in sources if any(map(path.match, WITHOUT_NODES))])
 sources.append(Path(*SHARED.split(".")).with_suffix(".c"))
 if BENCH:
     sources += sorted(Path("bench/_ext").glob("*.pyx"))

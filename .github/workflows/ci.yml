@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [build alone quick, real, lint, simulator, bugs, virtual]
+        stage: [build alone quick, real, client, lint, simulator, bugs, virtual]
     runs-on: ubuntu-24.04
     # Some tests need root, and the programs that .ci/run installs have their Debian names.
     container: python:3.14-bookworm
@@ -31,7 +31,7 @@ jobs:
           key: compiled-${{ matrix.stage }}-${{ hashFiles('_ext/**', 'bench/_ext/**', 'tests/bugs/**', 'setup.py', 'tests/upgrade/releases.py') }}
           restore-keys: compiled-${{ matrix.stage }}-
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.stage == 'real'
+        if: matrix.stage == 'real' || matrix.stage == 'client'
         with:
           init-shell: none
       - run: .ci/run ${{ matrix.stage }}

@@ -62,7 +62,8 @@ def dev(
 
     It has three nodes from port 7411 on, and a port for Redis clients, 6379. If their packages are installed, it also
     has the dashboard on port 7480, and DynamoDB's API on port 7481. A port that is taken is replaced by a free one.
-    Everything listens on 127.0.0.1 only. The change feed is on, and keeps an hour.
+    Everything listens on 127.0.0.1 only. The change feed is on, and keeps an hour. The variable
+    DYNAFAST_NODE_PYTHON names another Python for the nodes.
 
     The exit status is 4 if a server has failed and was not started again.
     """

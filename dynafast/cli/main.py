@@ -134,6 +134,9 @@ _TASKS = {
 _LISTED = {name: entry for commands in _TASKS.values() for name, entry in commands.items()}
 _COMMANDS = {**_LISTED, "worker": _Entry("worker", "Internal: serve --workers starts it.")}
 
+# These need the compiled modules of a node, even to be imported.
+WITH_NODES = frozenset({"serve", "init", "reset-clock", "sim"})
+
 
 # What users may type for these commands, as other stores call them.
 _OTHER_NAMES = {
@@ -218,10 +221,16 @@ class _LazyGroup(CommandGroup):
         commands = [CompletionItem(name, help=_LISTED[name].summary) for name in names]
         return commands + click.Command.shell_complete(self, ctx, incomplete)
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002
-        """Return the command of that name, or None."""
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Return the command of that name, or None. Raises ConfigError if this Python cannot run it."""
         if cmd_name not in _COMMANDS:
             return None
+        if cmd_name in WITH_NODES:
+            from dynafast.system import node_python  # here: short commands need not wait for its imports
+
+            if ctx.resilient_parsing and not node_python.runs_nodes():
+                return None
+            node_python.require_nodes(f"dynafast {cmd_name}")
         name = _COMMANDS[cmd_name].module
         module = importlib.import_module(name if "." in name else f"dynafast.cli.{name}")
         function = f"{cmd_name}_" if iskeyword(cmd_name) else cmd_name.replace("-", "_")

@@ -20,7 +20,7 @@ _DESCRIPTION = re.compile(r"_(DIR|FILE|PATH|ADDR|ADDRESS|URL|MB|MIB)$")
 # The likeness of their letters does not reveal what these mean.
 _SYNONYMS = {"KEYS": "CERTS"}
 
-_OF_COMMANDS = ["AT", "AUTHORITY", "CA", "CONFIG", "TO", "TO_CA", "TO_TOKEN", "TOKEN"]
+_OF_COMMANDS = ["AT", "AUTHORITY", "CA", "CONFIG", "NODE_PYTHON", "TO", "TO_CA", "TO_TOKEN", "TOKEN"]
 _OF_THE_BUILD = ["ANNOTATE", "BENCH", "BUILD_CACHE", "DEBUG", "PREBUILT", "SANITIZE"]
 
 

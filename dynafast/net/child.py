@@ -13,6 +13,7 @@ from dynafast.config import load
 from dynafast.errors import ConfigError, DynafastError, WorkerFailedError
 from dynafast.net.roster import refuse_workers_folder
 from dynafast.net.supervisor import COMMAND, FAILED, USAGE
+from dynafast.system.node_python import require_nodes
 
 FEED = "1h"  # for DynamoDB Streams. Their publisher needs little history, and can do without
 
@@ -26,6 +27,7 @@ def child_node(data: Path) -> Iterator[str]:
     Raises:
         DynafastError: the node did not start, or ended by itself.
     """
+    require_nodes("--data")
     settings = load({"data": str(data), "listen": "127.0.0.1:0", "feed": FEED}, environ={})
     refuse_workers_folder(settings.node.data)
     with subprocess.Popen(  # noqa: S603 - the command of dynafast

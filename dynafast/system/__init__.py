@@ -1,6 +1,7 @@
 """What several layers need of the operating system. The deterministic core imports none of it.
 
 * `children`: starts child processes.
+* `node_python`: which Python runs nodes.
 * `files`: creates the files that hold data.
 * `mounts`: tells an empty mount point from a new directory.
 * `keepalive`: notices callers whose machine has vanished.

@@ -15,10 +15,9 @@ endpoint for boto3. The marker ``dynafast`` passes them the arguments of `Cluste
 
 from importlib.util import find_spec
 
-from dynafast.system.children import python_command
 from dynafast.testing.cluster import Cluster
 from dynafast.testing.load import run_load, run_load_async
-from dynafast.testing.processes import ClusterError, Gateway, Node
+from dynafast.testing.processes import OWN_SERVE, ClusterError, Gateway, Node
 from dynafast.testing.results import LoadResult
 
 __all__ = [
@@ -32,7 +31,7 @@ __all__ = [
     "run_load_async",
 ]
 
-COMMAND = (*python_command("dynafast"), "serve")  # a program may replace it before it creates a `Cluster`
+COMMAND = OWN_SERVE  # a program may replace it before it creates a `Cluster`
 
 if find_spec("pytest"):  # this module is also the pytest plugin
     from dynafast.testing.fixtures import dynafast_cluster, dynafast_dynamodb, pytest_configure

@@ -19,7 +19,7 @@ from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
 from dynafast.system.files import private
 from dynafast.testing.network import Group, Network, as_nodes, numbered, place_of
-from dynafast.testing.processes import ClusterError, Gateway, Node, Server
+from dynafast.testing.processes import ClusterError, Gateway, Node, Server, serve_command
 from dynafast.testing.reaper import Reaper, signals_delayed
 
 POLL_S = 0.02
@@ -28,6 +28,8 @@ DELAY_MAX_S = 10.0
 
 class Cluster:
     """A cluster of real node processes on this machine. Use it in a ``with`` statement, which starts and ends it.
+
+    The nodes run on the Python that the variable ``DYNAFAST_NODE_PYTHON`` names, or else on this one.
 
     Args:
         nodes: the number of nodes at the start. They are called n1, n2, ...
@@ -49,6 +51,7 @@ class Cluster:
         authority: with *keys*: what makes further tokens (`dynafast.security.authority.Authority`).
 
     Raises:
+        ConfigError: that variable names no program, or it is not set and this Python cannot run nodes.
         ClusterError: the ``with`` statement could not start the cluster. Its processes have ended.
     """
 
@@ -71,7 +74,7 @@ class Cluster:
     ) -> None:
         self.nodes: list[Node] = []
         self.start_timeout_s = start_timeout_s
-        self.command: tuple[str, ...] = sys.modules["dynafast.testing"].COMMAND  # of new nodes
+        self.command = serve_command()  # of new nodes
         self._size = nodes
         self._count = 0  # nodes that were given a name so far
         self._started: list[Server] = []  # gateways and nodes, including those that were replaced

@@ -5,6 +5,7 @@ import selectors
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,10 +13,12 @@ from typing import Any, Protocol
 
 from dynafast.errors import DynafastError
 from dynafast.system.children import python_command
+from dynafast.system.node_python import node_command
 from dynafast.testing.reaper import signals_delayed
 
 STOP_TIMEOUT_S = 15.0
 LAST_WORDS_LINES = 20
+OWN_SERVE = (*python_command("dynafast"), "serve")
 
 
 class ClusterError(DynafastError):
@@ -235,7 +238,7 @@ class Node(Server):
         """Run ``dynafast init`` with the node's options, unless it has data. Raises `ClusterError`."""
         if (self.folder / "data").exists():
             return
-        self._spawn([*python_command("dynafast"), "init"])
+        self._spawn([*node_command(), "init"])
         if status := self.wait(self._cluster.start_timeout_s):
             raise self._error(f"could not create the cluster, and exited with status {status}")
 
@@ -284,6 +287,12 @@ class Gateway(Server):
         self.endpoint = self.boto3_options["endpoint_url"] = self.environment["AWS_ENDPOINT_URL_DYNAMODB"] = words[1]
         self.environment["AWS_ENDPOINT_URL_DYNAMODB_STREAMS"] = self.endpoint
         self.address = self.endpoint.partition("://")[2]
+
+
+def serve_command() -> tuple[str, ...]:
+    """Return the command of new nodes. One that a program has put in ``COMMAND`` wins over the nodes' Python."""
+    command: tuple[str, ...] = sys.modules["dynafast.testing"].COMMAND
+    return (*node_command(), "serve") if command == OWN_SERVE else command
 
 
 def without_overridden(words: Sequence[str]) -> list[str]:

@@ -316,5 +316,7 @@ def test_blocking_client_loads_nothing_of_the_server() -> None:
 
 def test_import_loads_few_modules() -> None:
     """The time that it takes is in `python -m bench client`."""
-    code = "import sys; before = len(sys.modules); import dynafast; print(len(sys.modules) - before)"
-    assert int(python(code)) < 136
+    # Without `site`, the count does not depend on what the environment loads at each start.
+    path = os.pathsep.join(sys.path)
+    command = [sys.executable, "-S", "-c", "import sys, dynafast; print(len(sys.modules))"]
+    assert int(subprocess.check_output(command, env=os.environ | {"PYTHONPATH": path})) < 210

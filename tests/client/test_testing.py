@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from dynafast import Client, testing
+from dynafast.errors import ConfigError
 from dynafast.testing import Cluster, ClusterError
 from tests.client.server import wait_until
 
@@ -47,6 +48,20 @@ def test_node_that_ends_at_once_is_an_error_with_its_last_words(monkeypatch: pyt
         Cluster(),
     ):
         pass
+
+
+def test_a_variable_names_the_python_of_nodes_and_of_init(monkeypatch, tmp_path):
+    python = tmp_path / "python"
+    python.write_text('#!/bin/sh\necho "ran $4" >&2\nexit 3\n')
+    python.chmod(0o755)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DYNAFAST_NODE_PYTHON", "./python")
+    for options, ran in (([], "serve"), (["--listen", "127.0.0.1:0"], "init")):
+        with pytest.raises(ClusterError, match=f"ran {ran}"), Cluster(1, options=options):
+            pass
+    python.unlink()
+    with pytest.raises(ConfigError, match=r"DYNAFAST_NODE_PYTHON must name .*'\./python'"):
+        Cluster()
 
 
 def test_node_that_is_never_ready_is_an_error(monkeypatch: pytest.MonkeyPatch, folders: Path) -> None:

@@ -127,17 +127,12 @@ class DjangoViews(Views):
             session.cycle_key()
 
 
-class User(flask_login.UserMixin):
-    def __init__(self, id):
-        self.id = id
-
-
 class FlaskLoginViews(Views):
     def user(self, _session):
         return flask_login.current_user.get_id()
 
     def log_in(self, session, name):
-        flask_login.login_user(User(name))
+        flask_login.login_user(sites.User(name))
         session.permanent = True
 
     def log_out(self, _session):
@@ -159,7 +154,7 @@ def twin_sites(idle_s):
         if own:
             app.session_interface = SecureCookieSessionInterface()
         if with_login:
-            flask_login.LoginManager(app).user_loader(User)
+            flask_login.LoginManager(app).user_loader(sites.User)
         return sites.wsgi_site(app)
 
     apps = [
@@ -181,7 +176,7 @@ def simulated(shop_type=Shop):
     shop.begin()
     with_login = sites.flask_app(client, login_keys=LOGIN_KEYS)
     with_login.config.update(SESSION_PROTECTION="strong", SECRET_KEY="for tests")
-    flask_login.LoginManager(with_login).user_loader(User)
+    flask_login.LoginManager(with_login).user_loader(sites.User)
     with (
         sites.django_site() as django,
         patch("dynafast.sessions.django.get_client", return_value=client),

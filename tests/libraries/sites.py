@@ -9,6 +9,7 @@ from typing import NamedTuple
 import django
 import fastapi
 import flask
+import flask_login
 import httpx
 from anyio.from_thread import start_blocking_portal
 from django.conf import settings
@@ -198,3 +199,8 @@ def fastapi_site_on_trio_with_a_blocking_client(**options):
 
 
 SITES = [django_site, flask_site, fastapi_site, fastapi_site_on_trio_with_a_blocking_client]
+
+
+class User(flask_login.UserMixin):
+    def __init__(self, id):
+        self.id = id

@@ -20,8 +20,8 @@ from dynafast.sessions.django import SessionStore
 from dynafast.sessions.rules import Rules
 from dynafast.sim.bugs.patches import applied, instead
 from dynafast.sim.scenarios.logins import Shop
-from tests.libraries.simulated_sites import User, in_parallel, simulated, twin_sites
-from tests.libraries.sites import Browser, request_for
+from tests.libraries.simulated_sites import in_parallel, simulated, twin_sites
+from tests.libraries.sites import Browser, User, request_for
 
 SEEDS = range(int(os.environ.get("DYNAFAST_SESSION_SEEDS", "3")))
 

@@ -36,7 +36,7 @@ from dynafast.sessions.identity import LOGOUT_PATH
 from dynafast.testing import Cluster
 from tests.docs.typist import SKIP, Typist, examples
 from tests.libraries import sites
-from tests.libraries.simulated_sites import User
+from tests.libraries.sites import User
 
 DAY_S = 86_400
 UNKNOWN = "0123456789abcdef" * 2

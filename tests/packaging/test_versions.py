@@ -2,17 +2,19 @@
 
 import os
 import re
+import runpy
 import subprocess
 import sys
 import tomllib
 from itertools import chain
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
-from dynafast._python import REQUIRED
+from dynafast._python import FOR_NODES, SUPPORTED
 from tests.cli.backups import s3  # noqa: F401 - a fixture
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
 
@@ -63,7 +65,7 @@ def test_the_lowest_declared_versions_work(tmp_path: Path) -> None:
     "change",
     [
         "sys.version_info = (3, 13, 0)",
-        "sys.version_info = (3, 15, 0)",
+        "sys.version_info = (3, 16, 0)",
         "sys.abiflags = 't'",
         "sys.implementation.name = 'pypy'",
     ],
@@ -72,15 +74,25 @@ def test_another_python_is_refused_with_a_reason(script: str, change: str) -> No
     command = [sys.executable, "-S", "-c", PRETEND.format(change=change, script=script)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60)
     assert done.returncode == 1
-    assert "dynafast needs CPython 3.14 with" in done.stderr.splitlines()[-1]
+    assert "dynafast needs CPython 3.14 or 3.15 with" in done.stderr.splitlines()[-1]
 
 
 def test_metadata_and_readme_name_the_same_pythons() -> None:
-    supported = [f"3.{REQUIRED[1]}"]
+    supported = list(SUPPORTED)
     assert list(SpecifierSet(PROJECT["requires-python"]).filter(f"3.{minor}" for minor in range(30))) == supported
     assert re.findall(r"3\.\d+", " ".join(PROJECT["classifiers"])) == supported
-    assert f"CPython {supported[0]} " in (ROOT / "README.md").read_text(encoding="utf-8")
-    assert (ROOT / ".python-version").read_text().split() == supported
+    assert f"CPython {FOR_NODES} " in (ROOT / "README.md").read_text(encoding="utf-8")
+    assert (ROOT / ".python-version").read_text().split() == [FOR_NODES]
+
+
+@pytest.mark.parametrize(("limit", "has_nodes"), [("3.15", False), ("3.16", True)])
+def test_the_marker_of_rocksdict_decides_whether_nodes_are_built(tmp_path, monkeypatch, limit, has_nodes):
+    runs_nodes = runpy.run_path(str(ROOT / "setup.py"))["runs_nodes"]
+    project = (ROOT / "pyproject.toml").read_text()
+    (tmp_path / "pyproject.toml").write_text(project.replace("python_version < '3.15'", f"python_version < '{limit}'"))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(runs_nodes.__globals__, "sys", Mock(version="3.15.1", version_info=Mock(minor=15)))
+    assert runs_nodes() is has_nodes
 
 
 def test_nothing_tells_people_to_install_dynafast_from_pypi() -> None:

@@ -22,15 +22,16 @@ import trio
 import uvloop
 
 from dynafast import AsyncClient, tracing
-from dynafast.cli.main import Exit, cli, main
+from dynafast.cli.main import WITH_NODES, Exit, cli, main
 from dynafast.protocol.access import Level
+from dynafast.system.node_python import runs_nodes
 from dynafast.testing import Cluster, Node
 
 
 def tour(folder: Path, backups: str) -> None:
     for command in cli.list_commands(None):
-        assert main(["help", command]) == 0
-    assert main(["get"]) == main(["serve", "--no-such-flag"]) == Exit.USAGE
+        assert main(["help", command]) == (Exit.USAGE if command in WITH_NODES and not runs_nodes() else 0)
+    assert main(["get"]) == main(["status", "--no-such-flag"]) == Exit.USAGE
     with Cluster(3, partitions=8, keys=True, options=("--resp", "127.0.0.1:0")) as cluster:
         node = cluster.nodes[0]
         address, ca = f"tls://{node.address}", str(cluster.authority.folder / "authority.crt")
