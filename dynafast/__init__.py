@@ -49,7 +49,16 @@ if TYPE_CHECKING:
     from dynafast.client.counters.blocking import Counter
     from dynafast.client.locks.aio import AsyncLock
     from dynafast.client.locks.blocking import Lock
-    from dynafast.copies.api import BackupResult, Progress, RestoreResult, TableOutcome, backup, mirror, restore
+    from dynafast.copies.api import (
+        BackupResult,
+        PrefixChanges,
+        Progress,
+        RestoreResult,
+        TableOutcome,
+        backup,
+        mirror,
+        restore,
+    )
 
 __version__ = "0.7.0.dev0"
 
@@ -90,6 +99,7 @@ __all__ = [
     "NotReachedError",
     "OverloadedError",
     "Page",
+    "PrefixChanges",
     "Progress",
     "PutResult",
     "Receipt",
@@ -119,7 +129,7 @@ __all__ = [
 ]
 
 
-_COPIES = ("BackupResult", "Progress", "RestoreResult", "TableOutcome", "backup", "mirror", "restore")
+_COPIES = ("BackupResult", "PrefixChanges", "Progress", "RestoreResult", "TableOutcome", "backup", "mirror", "restore")
 _LAZY = {
     "AsyncClient": "client.aio",
     "AsyncCounter": "client.counters.aio",

@@ -8,11 +8,12 @@ import click
 from dynafast.cli.collector import rare_collections
 from dynafast.cli.http import needing
 from dynafast.cli.import_report import print_result
-from dynafast.cli.importing import TABLE_PACKAGES, check_table_name
+from dynafast.cli.importing import TABLE_PACKAGES
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
 from dynafast.cli.output import count_text, warn
 from dynafast.cli.progress import reporting
+from dynafast.cli.scope import check_table_name
 from dynafast.client.kinds import table_before_slash
 from dynafast.copies import exporting
 from dynafast.copies.driver import run

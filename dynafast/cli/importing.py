@@ -16,6 +16,7 @@ from dynafast.cli.import_report import print_import
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
 from dynafast.cli.output import warn
 from dynafast.cli.progress import reporting
+from dynafast.cli.scope import as_option, check_table_name, exclude_option, scope_of
 from dynafast.copies.backups.directory import restore_advice
 from dynafast.copies.driver import run
 from dynafast.copies.formats import s3, typed
@@ -28,7 +29,6 @@ from dynafast.copies.formats.table import DELIMITERS, Layout, Table
 from dynafast.copies.importing import Import
 from dynafast.copies.pipeline import OnProgress
 from dynafast.copies.results import ImportReport
-from dynafast.dynamodb import layout
 from dynafast.protocol.limits import TTL_MAX_MS
 
 REDIS_PARAMETERS = {"file", "dry_run", "rate", "as_new", "accepted", "as_json", "at", "timeout"}
@@ -52,13 +52,6 @@ def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     except LookupError, ValueError:
         raise click.BadParameter(f"{value!r} is not a text encoding, such as cp1252, shift_jis or utf-16") from None
     return "utf-8-sig" if name == "utf-8" else name
-
-
-def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
-    """Refuse an option's value unless a DynamoDB table can have this name."""
-    if value is not None and not layout.is_table_name(value):
-        raise click.BadParameter(f"a table's name has 3 to 255 letters, digits, '_', '-' or '.'; got {value!r}")
-    return value
 
 
 @click.command("import")
@@ -104,9 +97,7 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
     callback=check_table_name,
     help="The DynamoDB table to restore, or to load.",
 )
-@click.option(
-    "--as", "new_name", metavar="NEW", callback=check_table_name, help="With --table: restore it under this name."
-)
+@as_option
 @click.option(
     "--description",
     metavar="FILE",
@@ -119,12 +110,13 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
     default="",
     help="With --key: put P before each key. For an export: only the keys and tables that begin with P.",
 )
+@exclude_option
 @click.option(
     "--ttl",
     type=Duration(limits=click.FloatRange(0, TTL_MAX_MS // 1000, min_open=True)),
     help="Let values expire after this time, such as 30m, unless the file gives them an expiry.",
 )
-@click.option("--dry-run", is_flag=True, help="Check and count everything, but write nothing.")
+@click.option("--dry-run", is_flag=True, help="Write nothing, but say what would be added and changed.")
 @rate_option
 @json_option
 @node_options()
@@ -144,6 +136,7 @@ def import_(
     new_name: str | None,
     description: Path | None,
     prefix: str,
+    excluded: tuple[str, ...],
     ttl: float | None,
     dry_run: bool,
     rate: int | None,
@@ -188,14 +181,15 @@ def import_(
         raise click.UsageError("--table takes keys and expiry from the table: leave out --prefix and --ttl")
     if item_field is not None and field is None:
         raise click.UsageError("--item names the items under a key: add --key FIELD")
-    if new_name is not None and table_name is None:
-        raise click.UsageError("--as renames a table: add --table NAME. To overwrite newer values, use --as-new")
+    if new_name is not None and field is not None:
+        raise click.UsageError("--as renames the keys of an export. To put something before your own, use --prefix")
     if table_name is not None and field is not None:
         raise click.UsageError("--table takes the key from the table: leave out --key")
     if description is not None and table_name is None:
         raise click.UsageError("--description describes a DynamoDB table: add --table NAME")
     if s3.is_directory(path) and table_name is None:
         raise click.UsageError(f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
+    scope = scope_of(prefix, excluded, table_name, new_name)
     layout = _layout(kind, delimiter, dialect, columns)
     try:
         with ExitStack() as stack, needing(TABLE_PACKAGES), reporting() as progress:
@@ -217,9 +211,9 @@ def import_(
                 raise click.UsageError("a dynafast export describes its own tables: leave out --description")
             else:
                 assert source is not None
-                task = Import(source, as_new, timeout, rate, progress, doubts, os.fsencode(prefix), ttl, dry_run)
+                task = Import(source, as_new, timeout, rate, progress, doubts, scope, ttl, dry_run)
                 if table_name is not None:
-                    report = run(task.load_tables(table_name, new_name), target=client)
+                    report = run(task.load_tables(), target=client)
                 else:
                     job = task.load_export() if source.is_export else task.load_text(table, field, item_field)
                     report = run(job, target=client)

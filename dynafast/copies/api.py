@@ -4,7 +4,7 @@ import logging
 import operator
 import os
 from collections.abc import Callable, Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds
@@ -18,12 +18,23 @@ from dynafast.copies.driver import run
 from dynafast.copies.formats.doubts import Doubt
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import OnProgress, Progress
-from dynafast.copies.results import RestoreResult, TableOutcome
+from dynafast.copies.results import PrefixChanges, RestoreResult, TableOutcome
+from dynafast.copies.scope import Scope
 from dynafast.dynamodb.layout import is_table_name
 from dynafast.errors import AccessDeniedError, BackupError, ConfigError, IncompleteError
 from dynafast.security.tokens import claim
 
-__all__ = ["BackupResult", "Progress", "RestoreResult", "TableOutcome", "backup", "covered_prefix", "mirror", "restore"]
+__all__ = [
+    "BackupResult",
+    "PrefixChanges",
+    "Progress",
+    "RestoreResult",
+    "TableOutcome",
+    "backup",
+    "covered_prefix",
+    "mirror",
+    "restore",
+]
 
 _log = logging.getLogger("dynafast")
 
@@ -108,12 +119,15 @@ def restore(
     client: Client,
     location: str | os.PathLike[str],
     *,
-    to: int | None = None,
+    to: int | datetime | None = None,
     prefix: bytes | str = b"",
+    exclude: bytes | str | Iterable[bytes | str] = (),
+    new_prefix: bytes | str | None = None,
     table: str | None = None,
     new_name: str | None = None,
     overwrite: bool = False,
     exact: bool = False,
+    dry_run: bool = False,
     accept: Iterable[str] = (),
     rate: float | None = None,
     timeout: float | timedelta = TIMEOUT_S,
@@ -127,13 +141,16 @@ def restore(
     Args:
         client: a client of the cluster. Other threads may use it meanwhile.
         location: a directory, or ``s3://BUCKET/PREFIX``, which needs the extra ``s3``.
-        to: the number of the backup; None: the newest.
+        to: the number of the backup, or a time with a time zone for the newest backup until then; None: the newest.
         prefix: restore only the keys that begin with it, their items, and the tables whose names do.
+        exclude: one or several prefixes, whose keys and tables are neither written nor deleted.
+        new_prefix: restore beside the live data. It takes the place of *prefix* in each name.
         table: restore only this DynamoDB table. Tables need the extra ``dynamodb``.
         new_name: give that table this name.
         overwrite: allow a cluster with data, and replace the keys, items and tables' definitions that the backup has.
         exact: as *overwrite*, and delete the keys, items and tables that the backup lacks.
-        accept: the doubts that do not fail the restore, of "incomplete", "empty" and "differences".
+        dry_run: write nothing, and return what the restore would do, with its `RestoreResult.changes`.
+        accept: the doubts that do not fail the restore, of "incomplete", "empty", "unused" and "differences".
         rate: write at most so many keys per second; None: no limit.
         timeout: seconds without progress after which the restore fails.
         progress: is called with a `Progress` after each page, in the calling thread.
@@ -147,11 +164,26 @@ def restore(
     for name in (table, new_name):
         if name is not None and not is_table_name(name):
             raise ConfigError(f"a table's name has 3 to 255 letters, digits, '_', '-' or '.'; got {name!r}")
-    if (table is None and new_name is not None) or (table is not None and prefix):
-        raise ConfigError("new_name needs a table, and a table cannot be combined with a prefix")
-    scope = as_bytes(prefix, "a prefix"), table, new_name, overwrite, exact
+    excluded = [exclude] if isinstance(exclude, bytes | str) else list(exclude)
+    if (table is None and new_name is not None) or (table is not None and (prefix or excluded or new_prefix)):
+        raise ConfigError("new_name needs a table, and a table cannot be combined with prefix, exclude or new_prefix")
+    if not all(excluded) or new_prefix in ("", b""):
+        raise ConfigError("exclude and new_prefix take no empty prefix")
+    if isinstance(to, datetime) and to.utcoffset() is None:
+        raise ConfigError(f"to needs a time zone, such as tzinfo=datetime.UTC; got {to}")
+    chosen = as_bytes(prefix, "a prefix")
+    renaming = None if new_prefix is None else (chosen, as_bytes(new_prefix, "a prefix"))
     request = restoring.Request(
-        to, *scope, rate, check_timeout(as_seconds(timeout)), progress, _log.warning, _doubts(accept)
+        to=to if to is None or isinstance(to, datetime) else operator.index(to),
+        scope=Scope(chosen, tuple(as_bytes(one, "a prefix") for one in excluded), renaming, table, new_name),
+        overwrite=overwrite,
+        exact=exact,
+        dry_run=dry_run,
+        rate=rate,
+        timeout_s=check_timeout(as_seconds(timeout)),
+        progress=progress,
+        warn=_log.warning,
+        accepted=_doubts(accept),
     )
     result = run(restoring.restore(backups_at(location), request), target=client)
     if failures := [str(one.failure) for one in result.tables if one.failure is not None]:

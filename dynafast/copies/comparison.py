@@ -3,8 +3,8 @@
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from collections.abc import Sequence
 from functools import partial
+from math import inf
 
 from dynafast._ext.clock import to_ms
 from dynafast.client.calls.apply import HasState
@@ -35,18 +35,20 @@ def is_same(live: HasState, saved: HasState, now: int, *, has_ttl: bool = False)
 
     *has_ttl* says that the saved values without an expiry get a TTL when they are written. Then any expiry matches.
     """
-    ours = _sorted(unexpired(live, now))
-    theirs = _sorted(unexpired(saved, now))
-    if len(ours) != len(theirs) or live.collection != saved.collection:
+    ours = _expiries(live, now)
+    theirs = _expiries(saved, now)
+    if ours.keys() != theirs.keys() or live.collection != saved.collection:
         return False
     return all(
-        one.value == other.value and (one.end if has_ttl and not other.end else _is_close(one.end, other.end, now))
-        for one, other in zip(ours, theirs, strict=True)
+        ours[value] if has_ttl and not expiry else _is_close(ours[value], expiry, now)
+        for value, expiry in theirs.items()
     )
 
 
-def _sorted(versions: Sequence[Version]) -> list[Version]:
-    return sorted(versions, key=lambda version: (version.value, version.end))
+def _expiries(state: HasState, now: int) -> dict[bytes, int]:
+    """Return each value with its last expiry; 0: never. A retried write can leave equal siblings, which count once."""
+    versions = sorted(unexpired(state, now), key=lambda version: version.end or inf)
+    return {version.value: version.end for version in versions}
 
 
 def _is_close(one: int, other: int, now: int) -> bool:

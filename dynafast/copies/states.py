@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Sequence
 
 from dynafast._ext.keys import item_key, items_prefix, split_item
-from dynafast._ext.request.activity import user_key
 from dynafast._ext.states import StatePage, merge_runs
 from dynafast.client.calls.apply import HasState, State
 from dynafast.client.calls.items import JANITOR_ITEMS
@@ -11,7 +10,7 @@ from dynafast.client.results import Version
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.dynamodb.streams.redaction import without_records
-from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, MARK_BEGINNINGS, database_prefix
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, database_prefix
 from dynafast.text.wording import key_text
 
 __all__ = [
@@ -19,7 +18,6 @@ __all__ = [
     "State",
     "exported_key",
     "exported_state",
-    "is_false_match",
     "redacted",
     "scope_text",
     "stored_key_text",
@@ -84,11 +82,6 @@ def stored_prefixes(prefix: bytes) -> tuple[bytes, ...]:
     items = (items_prefix(prefix), item_key(b"", prefix))
     atomic = (*items, *(database_prefix(number) + prefix for number in range(DATABASES_COUNT)))
     return (prefix, *items, *(ATOMIC_PREFIX + one for one in atomic))
-
-
-def is_false_match(stored_key: bytes, prefix: bytes) -> bool:
-    """Whether a key has one of the `stored_prefixes` only because the mark of its kind begins like the prefix."""
-    return prefix in MARK_BEGINNINGS and not user_key(stored_key)[1].startswith(prefix)
 
 
 def stored_key_text(stored_key: bytes) -> str:

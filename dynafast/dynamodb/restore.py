@@ -158,6 +158,7 @@ class Restore:
     Attributes:
         name: the table to write.
         origin: the prefix of the saved table, by which it is recognised; None: it is from elsewhere.
+        dry_run: write nothing, and count what the mode would do. Written items are also "added" or "changed", if so.
         counts: items by outcome: "written" (also if the table had them), "kept" (it has other values), "expired" or
             "deleted" (only compared).
         examples: the first item that was "kept", and the first that was "deleted".
@@ -170,6 +171,7 @@ class Restore:
     name: str
     mode: Mode
     origin: str | None = None
+    dry_run: bool = False
     counts: Counter[str] = field(default_factory=Counter)
     warnings: list[str] = field(default_factory=list)
     shortfalls: list[str] = field(default_factory=list)
@@ -179,6 +181,15 @@ class Restore:
     _view: str | None = None  # of the stream that the table gets once it has its items
     _present: int = 0  # items of this batch that the table had
     _expect_absent: bool = True
+
+    @property
+    def _only_reads(self) -> bool:
+        return self.dry_run or self.mode is Mode.COMPARE
+
+    @property
+    def _is_imagined(self) -> bool:
+        """Whether the table does not exist, since only a real run would have created it."""
+        return self.dry_run and self.created
 
     def is_original(self) -> Operation[bool]:
         """Whether the live table is the very one that was saved."""
@@ -194,7 +205,7 @@ class Restore:
 
     def begin(self, blueprint: Blueprint | None) -> Operation[None]:
         """Create the table, or check that it can take the items. Without a blueprint, it must exist."""
-        if self.mode is Mode.COMPARE:
+        if self._only_reads:
             definition = self.define((yield from catalog.current(self.context, self.name)), blueprint)
         else:
             definition = yield from catalog.update(self.context, self.name, lambda one: self.define(one, blueprint))
@@ -254,7 +265,8 @@ class Restore:
 
     def add(self, items: Iterable[Sized]) -> Operation[None]:
         """Write valid items, whose keys fit the table and differ from each other."""
-        table = yield from catalog.load(self.context, self.name)  # or each write would renew the lease by itself
+        # Without this load, each write would renew the lease by itself.
+        table = self.table if self._is_imagined else (yield from catalog.load(self.context, self.name))
         if table is None or table.id != self.table.id:
             raise _deleted()
         self.table, self._present, batch = table, 0, list(items)
@@ -263,7 +275,7 @@ class Restore:
         except ResourceNotFound:
             raise _deleted() from None
         self._expect_absent = 2 * self._present <= len(batch)
-        if self.mode is not Mode.COMPARE:
+        if not self._only_reads:
             yield from self.confirm(table, batch)
 
     def confirm(self, table: Table, items: list[Sized]) -> Operation[None]:
@@ -283,10 +295,9 @@ class Restore:
         expiry = None if table.ttl_attribute is None else table.expiry(item.attributes, context.time())
         if expiry is not None and expiry <= context.time():
             return "expired"
-        if self.mode is Mode.COMPARE:
-            if (live := (yield from storage.get(context, table, item.attributes))) is None:
-                return self._leave("deleted", item)
-            return "written" if live.attributes == item.attributes else self._leave("kept", item)
+        if self._only_reads:
+            live = None if self._is_imagined else (yield from storage.get(context, table, item.attributes))
+            return self._compared(live, item)
         if self._expect_absent:  # then a first try without reading it is cheaper
             address = table.address(item.attributes)
             state, entries, _ = storage.plan(context, table, address, State(), item)
@@ -298,12 +309,26 @@ class Restore:
             return self._leave("kept", item)
         return "written"
 
+    def _compared(self, live: Sized | None, item: Sized) -> str:
+        """Return what the mode makes of an item, without writing it."""
+        if live is None and self.mode is Mode.COMPARE:
+            return self._leave("deleted", item)
+        if live is None:
+            self.counts["added"] += 1
+        elif live.attributes != item.attributes:
+            if self.mode in (Mode.COMPARE, Mode.FILL):
+                return self._leave("kept", item)
+            self.counts["changed"] += 1
+        return "written"
+
     def _leave(self, outcome: str, item: Sized) -> str:
         self.examples.setdefault(outcome, item)
         return outcome
 
     def finish(self) -> Operation[None]:
         """Start a new stream, fill the indexes that other items are missing from, and check that the table is there."""
+        if self.dry_run and self.mode is not Mode.COMPARE:
+            return
         if self._view is not None:
             yield from catalog.update(self.context, self.name, self._start_stream)
         live = yield from self.still_there()

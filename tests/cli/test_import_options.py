@@ -11,6 +11,7 @@ import redis
 from dynafast.testing import Cluster
 
 HOUR_S = 3600
+UNCHANGED = {"changed": 0, "deleted": 0}
 
 
 @pytest.fixture(scope="module")
@@ -139,7 +140,7 @@ def test_an_export_is_private_even_if_its_file_was_there(run, tmp_path):
 def test_own_rows_get_the_prefix_and_the_ttl_and_a_dry_run_writes_nothing(client, run, tmp_path):
     (tmp_path / "users.csv").write_text("id,name\n1,Ada\n2,Bob\n")
     words = ["import", "users.csv", "--key", "id", "--prefix", "user/", "--ttl", "1h"]
-    assert run(*words, "--dry-run").out == b"2 keys would be written\n"
+    assert run(*words, "--dry-run").out.startswith(b"2 keys would be written\n")
     assert run(*words, "--dry-run", "--json").object["dry_run"] is True
     assert listing(run) == []
     assert run(*words).out == run(*words, "--item", "name").out == b"2 keys written\n"
@@ -163,12 +164,13 @@ def test_of_an_export_the_prefix_chooses_keys_of_every_kind(cluster, client, run
         before = listing(run)
         assert run("export", file).status == 0
         clear(run)
-        assert run("import", file, "--dry-run").out.startswith(b"0 keys at most would be written")
+        assert run("import", file, "--dry-run").out.startswith(b"0 keys would be written, 12 not brought back")
         words = ["import", file, "--as-new", "--prefix", "a/", "--ttl", "1h"]
-        assert run(*words, "--dry-run").out == b"6 keys would be written, 6 skipped: they lack the prefix\n"
+        changes = [{"prefix": "a/", "added": 4}, {"prefix": "a/own", "added": 1}, {"prefix": "a/set", "added": 1}]
+        assert run(*words, "--dry-run", "--json").object["changes"] == [one | UNCHANGED for one in changes]
         assert listing(run) == []
         done = run(*words)
-        assert (done.out, done.err) == (b"6 keys written, 6 skipped: they lack the prefix\n", "")
+        assert (done.out, done.err) == (b"6 keys written, 6 skipped: they lack the prefix, or are excluded\n", "")
         assert listing(run) == [line for line in before if "a/" in line]
         assert other.ttl("a/set") == pytest.approx(HOUR_S, abs=120)
     assert client.get("a/").expires == in_an_hour()
@@ -177,6 +179,39 @@ def test_of_an_export_the_prefix_chooses_keys_of_every_kind(cluster, client, run
     none = run("import", file, "--prefix", "c/")
     assert (none.status, "no key of the file begins with the prefix" in none.err) == (4, True)
     assert run("import", file, "--prefix", "c/", "--accept", "empty").status == 0
+
+
+@pytest.mark.parametrize("file", ["aimed.dyn", "aimed.jsonl"])
+def test_an_import_excludes_keys_and_writes_beside_the_live_ones(client, run, file):
+    old, new = f"{file}/live/", f"{file}/saved/"
+    for name in ("plan", "token"):
+        client.atomic.put(old + name, "exported")
+    assert run("export", file, "--prefix", old).status == 0
+    client.atomic.put(old + "plan", "newer")
+    client.atomic.delete(old + "token")
+    for _ in range(2):
+        assert run("import", file, "--prefix", old, "--as", new).status == 0
+    assert [client.atomic.get(prefix + "plan").value for prefix in (old, new)] == [b"newer", b"exported"]
+    words = ["import", file, "--prefix", old, "--as-new", "--exclude", old + "token"]
+    tried = run(*words, "--dry-run", "--json").object["changes"]
+    assert tried == [{"prefix": old + "plan", "added": 0, "changed": 1, "deleted": 0}]
+    assert client.atomic.get(old + "plan").value == b"newer"
+    assert run(*words).status == 0
+    assert [client.atomic.get(old + name).value for name in ("plan", "token")] == [b"exported", None]
+
+
+def test_a_dry_run_tells_what_an_import_would_keep(client, run):
+    for key in ("tried/same", "tried/other", "tried/deleted"):
+        client.put(key, key)
+    client.delete("tried/deleted")
+    names = ("same", "other", "deleted", "missing")
+    write_lines(*({"key": f"tried/{name}", "value": "tried/same", "cluster": "ab" * 16} for name in names))
+    tried = run("import", "rows.jsonl", "--dry-run", "--json")
+    assert not client.get("tried/missing")
+    done = run("import", "rows.jsonl", "--json")
+    changes = [{"prefix": "tried/", "added": 1, **UNCHANGED}]
+    assert json.loads(tried.out) == json.loads(done.out) | {"dry_run": True, "changes": changes}
+    assert (tried.status, done.status, json.loads(done.out)["written"]) == (4, 4, 2)
 
 
 def test_tables_are_chosen_by_the_prefix_and_counted_by_a_dry_run(cluster, run):
@@ -199,9 +234,9 @@ def test_tables_are_chosen_by_the_prefix_and_counted_by_a_dry_run(cluster, run):
 
         write_lines({"id": {"S": "2"}}, {"id": {"S": "3"}})
         dry = run("import", "rows.jsonl", "--table", "users", "--dry-run")
-        assert dry.out == b"table users: 2 items at most would be written\n"
+        assert dry.out == b"table users: 2 items would be written, 2 of them added\n"
         words = ["import", "all.dynafast", "--as-new", "--prefix", "ord"]
-        assert run(*words, "--dry-run").out.endswith(b"\ntable orders: 1 item at most would be written\n")
+        assert b"\ntable orders: 1 item would be written, 1 of them added\n" in run(*words, "--dry-run").out
         assert "--ttl does not apply to DynamoDB tables" in run(*words, "--ttl", "1h").err
         assert counts() == [0, 0]
         assert run(*words, "--ttl", "1h", "--accept", "unused").status == 0

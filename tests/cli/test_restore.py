@@ -9,7 +9,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -174,6 +174,124 @@ def test_a_cluster_with_data_is_refused_and_overwrite_leaves_other_keys(run, tar
     found = [client.get(key).values for key in (b"key2", b"key3", b"key-mine", b"siblings")]
     assert found == [[], [b"changed"], [b"mine"], [b"mine"]]
     assert "has no key" in run(*restore, "--prefix", "typo").err
+
+
+def customer(client, prefix):
+    """Return the values of a customer's ordinary key, atomic key, item and counter."""
+    return (
+        client.get(prefix + "profile").value,
+        client.atomic.get(prefix + "apikey").value,
+        client.sorted_map(prefix + "bills/2026").get("may").value,
+        client.counter(prefix + "visits").value(),
+    )
+
+
+@pytest.fixture
+def changed_customer(request, source, tmp_path):
+    """The prefix of a customer with two backups, who has changed since."""
+    client, prefix = source.client, f"{request.node.name[5:25]}/"
+    client.put_many({prefix + name: "saved" for name in ("profile", "same", "dropped", "twice dropped")})
+    client.atomic.put(prefix + "apikey", "revoked")
+    client.sorted_map(prefix + "bills/2026").put("may", "open")
+    client.counter(prefix + "visits").add(3)
+    dynafast.backup(client, tmp_path, prefix=prefix)
+    client.delete_many([prefix + "dropped", prefix + "twice dropped"])
+    dynafast.backup(client, tmp_path, prefix=prefix)
+    client.put_many({prefix + name: "live" for name in ("profile", "dropped", "notes:1", "notes:2")}, overwrite=True)
+    client.atomic.delete(prefix + "apikey")
+    client.sorted_map(prefix + "bills/2026").put("may", "paid", overwrite=True)
+    return prefix
+
+
+def test_a_dry_run_says_by_prefix_what_the_restore_then_does(run, source, tmp_path, changed_customer):
+    client, prefix = source.client, changed_customer
+    restore = ("restore", str(tmp_path), "--at", source.at)
+    before = keys_of(client)
+    assert "the cluster has data" in run(*restore, "--dry-run").err
+    expected = [("apikey", 1, 0, 0), ("bills/", 0, 1, 0), ("dropped", 0, 0, 1), ("profile", 0, 1, 0)]
+    for exact, more in (False, []), (True, [("notes:", 0, 0, 2)]):
+        tried = dynafast.restore(client, tmp_path, overwrite=True, exact=exact, dry_run=True)
+        assert [(name.decode().removeprefix(prefix), *rest) for name, *rest in tried.changes] == sorted(expected + more)
+    assert [f"{prefix}apikey", "1", "0", "0"] in map(
+        str.split, run(*restore, "--exact", "--dry-run").out.decode().splitlines()
+    )
+    assert keys_of(client) == before
+    assert dynafast.restore(client, tmp_path, exact=True).written == tried.written
+    assert run(*restore, "--exact", "--dry-run", "--json").object["changes"] == []
+
+
+def test_excluded_keys_are_neither_written_nor_deleted(run, source, tmp_path, changed_customer):
+    client, prefix = source.client, changed_customer
+    restore = ("restore", str(tmp_path), "--exact", "--at", source.at)
+    typo = run(*restore, "--exclude", prefix + "api-key")
+    assert (typo.status, "--accept unused" in typo.err) == (4, True)
+    assert run(*restore, "--exclude", prefix[:4]).status == 4
+    assert customer(client, prefix) == (b"live", None, b"paid", 3)
+    done = run(*restore, *(f"--exclude={prefix}{name}" for name in ("apikey", "bills/", "dropped", "notes:1")))
+    assert (done.status, customer(client, prefix)) == (0, (b"saved", None, b"paid", 3))
+    assert [client.get(prefix + name).found for name in ("dropped", "notes:1", "notes:2")] == [True, True, False]
+
+
+def test_a_prefix_is_restored_beside_the_live_one(run, source, tmp_path, changed_customer):
+    client, prefix = source.client, changed_customer
+    restore = ("restore", str(tmp_path), "--prefix", prefix, "--at", source.at)
+    assert "nothing was written" in run(*restore, "--as", "x" * 4090).err
+    assert run(*restore, "--as", "saved/").status == 0
+    assert customer(client, "saved/") == (b"saved", b"revoked", b"open", 3)
+    assert "has data among the keys that begin with 'saved/'" in run(*restore, "--as", "saved/").err
+    client.put_many({"saved/surplus": "v", "saved/notes:1": "v"})
+    dynafast.restore(client, tmp_path, prefix=prefix, new_prefix="saved/", exclude=prefix + "notes:", exact=True)
+    assert sorted(client.scan("saved/")) == [b"saved/notes:1", b"saved/profile", b"saved/same"]
+    assert customer(client, prefix) == (b"live", None, b"paid", 3)
+    assert client.get(prefix + "dropped").found
+
+
+def test_tables_are_tried_excluded_and_renamed_by_their_names(run, target, tmp_path):
+    db, at = target.db, ("--at", target.at)
+    for name in ("aim-one", "aim-two", "aim-gone"):
+        create(db, name)
+    assert run("backup", str(tmp_path), "--prefix", "aim-", *at).status == 0
+    db.delete_table(TableName="aim-gone"), create(db, "aim-new")
+    db.put_item(TableName="aim-one", Item=row(0, "new")), db.put_item(TableName="aim-one", Item=row(9))
+    db.delete_item(TableName="aim-one", Key=item(pk="p1", sk=1)), db.put_item(TableName="aim-two", Item=row(9))
+    before, restore = contents(target), ("restore", str(tmp_path), "--prefix", "aim-", *at)
+    tables = run(*restore, "--exact", "--exclude", "aim-two", "--dry-run", "--json").object["tables"]
+    assert {
+        name: [one[field] for field in ("table", "added", "changed", "removed")] for name, one in tables.items()
+    } == {
+        "aim-gone": ["created", 4, 0, 0],
+        "aim-new": ["deleted", 0, 0, 0],
+        "aim-one": [None, 1, 1, 1],
+    }
+    assert "--exclude aim-gone" in run(*restore, "--as", "no/table/").err
+    assert contents(target) == before
+    assert run(*restore, "--as", "old-", "--exclude", "aim-gone", "--exact").status == 0
+    assert run(*restore, "--exact", "--exclude", "aim-two", "--exclude", "aim-new").status == 0
+    names = [name for name in db.list_tables()["TableNames"] if name.startswith(("aim-", "old-"))]
+    counts = {"aim-gone": 4, "aim-new": 4, "aim-one": 4, "aim-two": 5, "old-one": 4, "old-two": 4}
+    assert {name: db.scan(TableName=name)["Count"] for name in names} == counts
+
+
+def test_a_time_chooses_the_newest_backup_until_then(run, target, history, tmp_path):
+    real = Backups(Directory(Path(history.path)))
+    path = shutil.copytree(history.path, tmp_path / "b")
+    for number in (1, 2, 3):
+        with Directory(path).replacing(f"{number:08}.backup") as file:
+            time_ms = 1000 * int(datetime(2026, 5, 4, number, tzinfo=UTC).timestamp()) + 500
+            Writer(file).finish(real.summary(number)._replace(time_ms=time_ms))
+
+    def restore(time):
+        return run("restore", str(path), "--to", time, "--overwrite", "--dry-run", "--json", "--at", target.at)
+
+    for until, number in ("2026-05-04 02:00:00 UTC", 2), ("2026-05-04T03:59:59+02:00", 1), ("2027-01-01T00:00Z", 3):
+        assert restore(until).object["number"] == number
+    assert b"its oldest is of 2026-05-04 01:00:00 UTC" in restore("2026-05-04 00:59 UTC").out
+    assert [restore(time).status for time in ("2026-05-04 02:00", "yesterday", "0")] == [2, 2, 2]
+    with pytest.raises(dynafast.ConfigError, match="time zone"):
+        dynafast.restore(target.client, path, to=datetime.fromisoformat("2026-05-04 02:00"))
+    (path / "00000003.backup").unlink()
+    assert b"00000003.backup is missing" in restore("2026-05-04 02:30 UTC").out
+    assert dynafast.restore(target.client, path, to=datetime(2026, 5, 4, 1, 30, tzinfo=UTC), overwrite=True).number == 1
 
 
 def test_one_table_comes_back_under_another_name(run, target, history):

@@ -6,10 +6,11 @@ from typing import Any
 from dynafast.sim.bugs.feed import REPORT_W, page_from
 
 from dynafast.copies import lanes, mirror, sink, sorting
-from dynafast.copies.backups import merging, pruning, restoring, saving
+from dynafast.copies.backups import merging, pruning, saving
 from dynafast.copies.backups.files import Summary
 from dynafast.copies.backups.series import Backups
 from dynafast.copies.handoff import Coverage
+from dynafast.copies.scope import Scope
 from dynafast.copies.sources import StateSource
 from dynafast.core.copies import apply_state
 from dynafast.core.copies.apply import Applier
@@ -129,8 +130,8 @@ BUGS = {
     "new-cluster-renumbers": harm(
         "collection-during-a-first-restore", instead(Applier, "_is_pristine", lambda _: False)
     ),
-    "restore-beyond-prefix": harm("restore-of-a-prefix", instead(restoring, "stored_prefixes", lambda _: (b"",))),
-    "exact-beyond-prefix": harm("restore-of-a-prefix", around(sink, "Listing", lambda listing, ask, _: listing(ask))),
+    "restore-beyond-prefix": harm("restore-of-a-prefix", instead(Scope, "chosen", lambda _scope, page: page)),
+    "exact-beyond-prefix": harm("restore-of-a-prefix", instead(Scope, "in_target", lambda _scope: Scope())),
     "import-drops-fences": harm("import-with-fencing-tokens", instead(sink.ClusterSink, "_raise_fences", skipped())),
     "pages-overtake": harm(
         "gap-while-a-page-is-written",

@@ -6,6 +6,7 @@ from typing import Any
 
 from dynafast.copies.backups import tables
 from dynafast.copies.backups.restoring import _Restore
+from dynafast.copies.scope import Scope
 from dynafast.dynamodb import repair, restore
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.background.passes import Bookmark
@@ -207,7 +208,7 @@ BUGS = {
     # The next bugs concern tables in restores and promotions.
     "prefix-selects-table": copy(
         "prefix-ends-behind-a-table-name",
-        around(_Restore, "_covers", lambda covers, run, name: covers(run, f"{name}/")),
+        around(Scope, "has_table", lambda has_table, scope, name: has_table(scope, f"{name}/")),
     ),
     "exact-deletes-table-rows": copy(
         "prefix-ends-behind-a-table-name", instead(_Restore, "_is_of_tables", lambda *_: False)
