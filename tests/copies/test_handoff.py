@@ -1,4 +1,4 @@
-"""Exports wait for hints. They write real files, so they have no scenario in the simulator, as backups do."""
+"""Exports wait for hints, and say what they may lack."""
 
 from contextlib import ExitStack
 

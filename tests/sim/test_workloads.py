@@ -22,6 +22,7 @@ def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
     assert result.outcomes["standby compared"]
     assert result.outcomes["restored compared"]
     assert result.outcomes["backup ok"] > 1
+    assert result.outcomes["export ok"]
     assert result.outcomes["put ok"] > 10
     assert result.outcomes["write ok"]
     assert simulate(5, **options).digest == result.digest
@@ -36,6 +37,7 @@ def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
         ("mirror-over-any-data", ["standby"], "mirror-keeps-promoted"),
         ("promote-stream-without-feed", ["standby", "dynamodb"], "promotion-works"),
         ("increment-on-known-corruption", ["feed", "backup"], "backups-work"),
+        ("import-overwrites", ["backup"], "import-keeps-writes"),
         ("sweep-without-fence", ["dynamodb"], "swept"),
         ("refusal-expires-silently", ["feed", "dynamodb"], "stream-once"),
     ],

@@ -29,6 +29,7 @@ from dynafast.sim.run import Simulation
 from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.standby import Pair
 from dynafast.sim.workloads.backup import Operator
+from dynafast.sim.workloads.exports import ExportFile, import_beside_a_writer
 from dynafast.sim.workloads.programs import JobProcess
 from dynafast.sim.workloads.standby import MirrorProcess
 
@@ -209,6 +210,30 @@ def restore_of_a_prefix(vault: Vault) -> None:
     vault.restore(prefix=b"in/", exact=True)
     for key, values in (b"in/saved", [b"saved"]), (b"in/new", []), (b"out/saved", [b"live"]), (b"out/new", [b"live"]):
         vault.has(vault.target, values, key)
+
+
+@shaped(build_count=2)
+def export_is_continued(vault: Vault) -> None:
+    """An export is killed twice, and continued each time. It has every key."""
+    vault.fill(60)
+    file = ExportFile(vault.source)
+    for _ in range(2):
+        process = file.start(rate=20)
+        vault.wait(0.7)
+        process.kill()
+        vault.expect(file.states() and not file.is_over, "the export is interrupted")
+    file.finish()
+    file.check(vault.target)
+
+
+def import_beside_writes(vault: Vault) -> None:
+    """A user writes keys before and during an import. Those writes stay, and all other keys arrive."""
+    for number in range(12):
+        vault.write(vault.source, b"saved", b"key-%d" % number)
+        vault.atomic(vault.source, b"saved", b"key-%d" % number)
+    file = ExportFile(vault.source)
+    file.finish()
+    import_beside_a_writer(file, vault.target, vault.world.random("import"))
 
 
 def import_with_fencing_tokens(pair: Pair) -> None:

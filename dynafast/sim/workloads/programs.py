@@ -265,6 +265,15 @@ class Program(Owner):
             self._perform_effects()
 
 
+def call_once(site: SimulatedCluster, begin: Begin) -> Any:
+    """Run one call of a new program, and return its result or raise its error."""
+    user = Program(site, f"user.{site.world.events}")
+    try:
+        return user.call(begin)
+    finally:
+        user.stop()
+
+
 class JobProcess:
     """A command that runs a job of `dynafast.copies`, which reads the cluster *source* and writes *target*.
 

@@ -26,7 +26,7 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
 from dynafast.sim.workloads import outages
-from dynafast.sim.workloads.programs import Begin, JobProcess, Program
+from dynafast.sim.workloads.programs import Begin, JobProcess, Program, call_once
 
 TIMEOUT_S = 10
 # The faults of the standby: those that the seed has drawn for the source, unless they destroy data or step clocks.
@@ -145,15 +145,7 @@ def _catch_up(source: Simulation, target: Simulation) -> None:
 def _confirm_loss(source: Simulation, target: Simulation) -> None:
     """Let the mirror continue, as its error advises, if it has stopped for a loss that an operator has accepted."""
     if source.has_accepted_loss and getattr(mirror_once(source, target).error, "code", None) == "would-lose":
-        _call(target, Call.demote)
-
-
-def _call(site: Simulation, begin: Begin) -> Any:
-    user = Program(site, f"user.{site.world.events}")
-    try:
-        return user.call(begin)
-    finally:
-        user.stop()
+        call_once(target, Call.demote)
 
 
 def _await_primary(site: Simulation) -> None:
@@ -168,24 +160,24 @@ def _await_primary(site: Simulation) -> None:
 
 def _mirror_the_wrong_way(source: Simulation, target: Simulation) -> None:
     """Try to mirror the source, which is still empty, over data. Then empty the target, so that it can be a standby."""
-    _call(target, lambda call: call.put(KEY, b"precious"))
+    call_once(target, lambda call: call.put(KEY, b"precious"))
     target.converge()
-    _call(target, demoting_for(source))
+    call_once(target, demoting_for(source))
     error = mirror_once(source, target).error
     if "swapped" not in str(error) or not state_of(target, KEY, target.time)[0]:
         raise ViolationError("mirror-keeps-direction", f"a mirror of an empty cluster over data has ended with {error}")
     promote(target)
     _await_primary(target)
-    _call(target, lambda call: call.delete_many([KEY], {}))
+    call_once(target, lambda call: call.delete_many([KEY], {}))
     target.converge()
-    _call(target, Call.demote)
+    call_once(target, Call.demote)
 
 
 def _check_read_only(standby: Simulation, when: str) -> None:
     """Let a client write to a standby without faults, which must refuse that."""
     outcome = "ok"
     try:
-        _call(standby, lambda call: call.put(KEY, b"stray"))
+        call_once(standby, lambda call: call.put(KEY, b"stray"))
     except RefusedError as error:
         outcome = error.code
     if outcome != "standby" or state_of(standby, KEY, standby.time)[0]:
@@ -197,13 +189,13 @@ def _fail_over(source: Simulation, target: Simulation) -> None:
     warnings: list[str] = []
     target.clocks.inherit(source.clocks)
     _check_read_only(target, "before the promotion")
-    _call(target, partial(Call.begin_promotion, accept_loss=False))
+    call_once(target, partial(Call.begin_promotion, accept_loss=False))
     _check_read_only(target, "during the promotion")
     job = promotion.promote(Meter(), warnings.append, accept_loss=False)
     if error := JobProcess(job, target, target).wait("promotion-works").error:
         raise ViolationError("promotion-works", f"the promotion has failed without a fault: {error} {warnings}")
     _await_primary(target)
-    _call(target, lambda call: call.put(KEY, b"promoted"))
+    call_once(target, lambda call: call.put(KEY, b"promoted"))
     if "dynamodb" in source.options.workloads:
         from dynafast.sim.dynamodb.streams import check_promoted  # here: it needs an extra
 
@@ -213,12 +205,12 @@ def _fail_over(source: Simulation, target: Simulation) -> None:
 def _restart_forgotten_mirror(source: Simulation, target: Simulation, rng: Random) -> None:
     """Demote the promoted cluster, perhaps for a third one. The old mirror starts again, and must keep its writes."""
     for _ in range(rng.choice([1, 2])):
-        _call(target, partial(Call.demote, owner=rng.choice([b"", b"a third cluster."])))
+        call_once(target, partial(Call.demote, owner=rng.choice([b"", b"a third cluster."])))
     process = MirrorProcess(source, target, once=rng.random() < 0.5)
     source.world.run(source.world.now + 3 * SECOND)
     process.kill()
     _check_values(target, [KEY], b"promoted", "mirror-keeps-promoted")
-    if not _call(target, Call.exchange_role)[0].complete:
+    if not call_once(target, Call.exchange_role)[0].complete:
         raise ViolationError("mirror-keeps-promoted", f"an old mirror has begun a full copy: {process.said}")
 
 
@@ -278,10 +270,10 @@ def outlive_loss(source: Simulation, target: Simulation, rng: Random, *, keeps_r
         process = MirrorProcess(source, target)
     source.world.run(source.world.now + 10 * SECOND)
     _check_values(target, keys, b"last copy", "mirror-keeps-last-copy")
-    if getattr(process.error, "code", None) != "would-lose" or not _call(target, Call.exchange_role)[0].complete:
+    if getattr(process.error, "code", None) != "would-lose" or not call_once(target, Call.exchange_role)[0].complete:
         raise ViolationError("mirror-keeps-last-copy", f"the mirror has not just stopped: {process.said}")
-    _call(source, lambda call: call.put(b"after the loss", b"value"))
-    _call(target, Call.demote)
+    call_once(source, lambda call: call.put(b"after the loss", b"value"))
+    call_once(target, Call.demote)
     _catch_up(source, target)
     _catch_up(source, target)
     check_equal(source, target, source.time)
@@ -309,7 +301,7 @@ def outlive_standbys_loss(source: Simulation, target: Simulation, rng: Random, *
     if keeps_running:
         source.world.run(source.world.now + 15 * SECOND)
         process.kill()
-    elif not _call(target, Call.exchange_role)[0].complete:
+    elif not call_once(target, Call.exchange_role)[0].complete:
         _catch_up(source, target)
     _check_values(target, keys, b"copied once", "failover-loses-nothing")
 

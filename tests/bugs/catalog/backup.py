@@ -5,7 +5,9 @@ from typing import Any
 
 from dynafast.sim.bugs.feed import REPORT_W, page_from
 
-from dynafast.copies import lanes, mirror, sink, sorting
+from dynafast.client.calls.restore import RestoreCalls
+from dynafast.copies import exporting, lanes, mirror, sink, sorting
+from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.backups import merging, pruning, saving
 from dynafast.copies.backups.files import Summary
 from dynafast.copies.backups.series import Backups
@@ -36,6 +38,14 @@ def _without_deletions(worth_saving: Function, page: Any) -> object:
 
 
 _OLDER_WINS = around(merging, "merged_runs", lambda merge, *runs: merge(*runs[::-1]))
+
+
+def _losing_a_page(resume: Function, file: Any, *given: object) -> object:
+    resumed = resume(file, *given)
+    file.seek(0)
+    ArchiveReader(file)
+    file.truncate()
+    return resumed
 
 
 def _all_are_deletions(divide: Function, page: object) -> object:
@@ -132,6 +142,16 @@ BUGS = {
     ),
     "restore-beyond-prefix": harm("restore-of-a-prefix", instead(Scope, "chosen", lambda _scope, page: page)),
     "exact-beyond-prefix": harm("restore-of-a-prefix", instead(Scope, "in_target", lambda _scope: Scope())),
+    "import-overwrites": showing("import-keeps-writes")(
+        "import-beside-writes",
+        around(RestoreCalls, "restore_many", lambda run, call, items, **_: run(call, items, origin=None, replace=True)),
+    ),
+    "import-hides-differences": showing("imports-work")(
+        "import-beside-writes", instead(sink, "is_same", lambda *_, **_named: True)
+    ),
+    "export-resumes-behind-a-lost-page": showing("exported-state")(
+        "export-is-continued", around(exporting, "_resume", _losing_a_page)
+    ),
     "import-drops-fences": harm("import-with-fencing-tokens", instead(sink.ClusterSink, "_raise_fences", skipped())),
     "pages-overtake": harm(
         "gap-while-a-page-is-written",
