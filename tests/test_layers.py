@@ -15,7 +15,7 @@ from tests.sources import ROOT, python_imports, python_nodes
 PURE = ["errors", "protocol", "text"]
 PURE_FILES = [ROOT / "dynafast/errors.py", *ROOT.glob("dynafast/protocol/**/*.py"), *ROOT.glob("dynafast/text/*.py")]
 # Basic too, but not for the core.
-SYSTEM = ["system"]
+SYSTEM = ["system", "_python"]
 # These use a store.
 REPLICA = [
     "outcomes",
