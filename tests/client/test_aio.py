@@ -204,7 +204,7 @@ def test_crowd_of_calls_fails_within_two_timeouts_when_nobody_answers(backend: s
     async def fail(client: AsyncClient) -> None:
         with pytest.raises((RequestTimeoutError, OverloadedError, NotReachedError)) as caught:
             await client.get(b"k")
-        begun.append("not sent: no call" not in str(caught.value))
+        begun.append("not sent: no read" not in str(caught.value))
 
     async def main() -> None:
         async with AsyncClient(server.addresses, timeout=1.0) as client, anyio.create_task_group() as tasks:
