@@ -20,18 +20,15 @@ from django.contrib.sessions.backends.base import CreateError, SessionBase, Upda
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django.core import signing
 from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
-from django.core.handlers.asgi import ASGIRequest, get_script_prefix
-from django.core.handlers.wsgi import WSGIRequest, get_path_info
+from django.core.handlers.asgi import ASGIRequest
+from django.core.handlers.wsgi import WSGIRequest
 from django.core.signals import request_started, setting_changed
-from django.urls import resolve
-from django.utils import translation
 
 from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, TooLargeError, UnavailableError
 from dynafast.sessions.identity import LOGOUT_PATH
 from dynafast.sessions.ids import ID_FORM, ID_SIZE
-from dynafast.sessions.logout_views import logs_out
 from dynafast.sessions.rules import Session, SessionEndedError, State
 from dynafast.sessions.store import Sessions, lifetime_for
 from dynafast.sessions.values import log_undecodable, logger
@@ -370,36 +367,15 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
 
 
 def _end_hidden_session(*, environ: Any = None, scope: Any = None, **_signal: object) -> None:
-    """End a hidden session if a request is for a logout. A session backend learns of a request only by this signal."""
-    if scope:
-        path = scope["path"]
-        is_logout = _is_for_logout(path, path.removeprefix(get_script_prefix(scope)), scope.get("method", "GET"))
-    elif environ:
-        path = get_path_info(environ)
-        is_logout = _is_for_logout(path, path, environ.get("REQUEST_METHOD", "GET"))
-    else:
-        return
-    if not is_logout:
+    """See `LOGOUT_PATH`. A session backend learns of a request only by this signal."""
+    path = scope["path"] if scope else (environ or {}).get("PATH_INFO", "")
+    if not re.search(getattr(settings, "DYNAFAST_SESSION_LOGOUT_PATH", LOGOUT_PATH), path):
         return
     request = ASGIRequest(scope, None) if scope else WSGIRequest(dict(environ))
     cookie = request.COOKIES.get(settings.SESSION_COOKIE_NAME)
     store = import_module(settings.SESSION_ENGINE).SessionStore(cookie)
     if isinstance(store, SessionStore) and (found := store._to_end(cookie))._may_hide_a_login:
         store._end(found)
-
-
-def _is_for_logout(path: str, path_in_site: str, method: str) -> bool:
-    if re.search(getattr(settings, "DYNAFAST_SESSION_LOGOUT_PATH", LOGOUT_PATH), path):
-        return True
-
-    # The middleware has not yet chosen the language, on which translated routes depend.
-    language = translation.get_language_from_path(path_in_site) or settings.LANGUAGE_CODE
-    try:
-        with translation.override(language):
-            view = resolve(path_in_site).func
-    except Exception:  # noqa: BLE001 - a converter can raise anything, and Django reports it when it routes
-        return False
-    return logs_out(view, method)
 
 
 request_started.connect(_end_hidden_session)

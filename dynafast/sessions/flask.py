@@ -15,7 +15,6 @@ from dynafast.errors import ConfigError, DynafastError
 from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies, is_forwarded_from_https
 from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
-from dynafast.sessions.logout_views import logs_out
 from dynafast.sessions.mapping import Serializer, SessionDict, UnreadableSession
 from dynafast.sessions.rules import SessionEndedError, State
 from dynafast.sessions.store import Seconds, Sessions, checked_prefix, lifetime_for
@@ -202,8 +201,6 @@ class SessionInterface(flask_sessions.SessionInterface):
 
     def save_session(self, app: Flask, session: flask_sessions.SessionMixin, response: Response) -> None:
         """Store what the request has done to its session, and set or delete the cookie."""
-        if isinstance(session, _Session) and session._may_hide_a_login() and self._is_for_logout_view(app):
-            session.mark_logged_out()
         if session.accessed or session.modified:
             response.vary.add("Cookie")
         if not isinstance(session, _Session):
@@ -236,11 +233,6 @@ class SessionInterface(flask_sessions.SessionInterface):
                 response.set_cookie(name, id, expires=self.get_expiration_time(app, session), **attributes)
         if saved is not None and response.is_streamed:
             session.mark_saved(saved)
-
-    def _is_for_logout_view(self, app: Flask) -> bool:
-        if not flask.has_request_context() or flask.request.endpoint is None:
-            return False
-        return logs_out(app.view_functions.get(flask.request.endpoint), flask.request.method, self._login_keys)
 
     def _sessions(self, app: Flask) -> Sessions:
         lifetime = lifetime_for(app.permanent_session_lifetime, self._lifetime)

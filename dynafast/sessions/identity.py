@@ -8,8 +8,8 @@ from dynafast.errors import ConfigError
 LoginKey = str | tuple[str, ...]  # a key of the session, or a path into the dictionaries under it
 Path = tuple[str, ...]
 
-# A logout view that first checks for a login does nothing while an outage hides the session. `logout_views` knows most
-# such views by their code. For one that leaves the logout to a helper, the adapters rely on a match in the path.
+# A logout view that first checks for a login does nothing while an outage hides the session. Only its path tells such a
+# request from any other that needs a login, so the adapters end a hidden session if the path has a match.
 # A false match logs a visitor out in an outage. So of file names, only those of pages match, and not `logout.svg`.
 _WORD_BEFORE = r"[a-z]+[-_]|(?-i:[a-z]+(?=[A-Z]))"
 _WORDS_AFTER = r"[-_][\w-]*|(?-i:[A-Z][a-z]\w*)"

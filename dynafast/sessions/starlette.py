@@ -18,7 +18,6 @@ from dynafast.errors import DynafastError
 from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies, is_forwarded_from_https
 from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
-from dynafast.sessions.logout_views import logs_out
 from dynafast.sessions.mapping import Operation, SessionDict, UnreadableSession
 from dynafast.sessions.rules import Session, SessionEndedError
 from dynafast.sessions.store import AsyncSessions, Seconds, Sessions, lifetime_for
@@ -129,10 +128,6 @@ class SessionMiddleware:
         """Save the session, and add its headers to the response's first *message*."""
         message.setdefault("headers", [])
         headers = MutableHeaders(scope=message)
-
-        # The router has noted its choice in the scope by now.
-        if session._may_hide_a_login() and logs_out(scope.get("endpoint"), scope["method"], self._login_keys):
-            session.mark_logged_out()
         used = session.used or session.modified
         cacheable = is_cacheable(scope["method"], headers.items(), personal=used)
         changes = await self._save(session, cookies, used=used, cacheable=cacheable)
