@@ -21,13 +21,13 @@ from django.contrib.sessions.exceptions import SessionInterrupted
 from django.core import signing
 from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.core.handlers.asgi import ASGIRequest
-from django.core.handlers.wsgi import WSGIRequest
+from django.core.handlers.wsgi import WSGIRequest, get_path_info
 from django.core.signals import request_started, setting_changed
 
 from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, TooLargeError, UnavailableError
-from dynafast.sessions.identity import LOGOUT_PATH
+from dynafast.sessions.identity import checked_logout_path
 from dynafast.sessions.ids import ID_FORM, ID_SIZE
 from dynafast.sessions.rules import Session, SessionEndedError, State
 from dynafast.sessions.store import Sessions, lifetime_for
@@ -366,19 +366,34 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         return encoded.encode()
 
 
+def _logout_path() -> re.Pattern[str]:
+    setting = "DYNAFAST_SESSION_LOGOUT_PATH"
+    try:
+        return checked_logout_path(getattr(settings, setting, None), setting)
+    except ConfigError as error:
+        raise ImproperlyConfigured(str(error)) from None
+
+
 def _end_hidden_session(*, environ: Any = None, scope: Any = None, **_signal: object) -> None:
-    """See `LOGOUT_PATH`. A session backend learns of a request only by this signal."""
-    path = scope["path"] if scope else (environ or {}).get("PATH_INFO", "")
-    if not re.search(getattr(settings, "DYNAFAST_SESSION_LOGOUT_PATH", LOGOUT_PATH), path):
+    """See `checked_logout_path`. A session backend learns of a request only by this signal."""
+    # A site may import this module only for `get_client`, and keep its sessions elsewhere.
+    store_type = import_module(settings.SESSION_ENGINE).SessionStore
+    if not issubclass(store_type, SessionStore) or not (scope or environ):
+        return
+    if not _logout_path().search(scope["path"] if scope else get_path_info(environ)):
         return
     request = ASGIRequest(scope, None) if scope else WSGIRequest(dict(environ))
     cookie = request.COOKIES.get(settings.SESSION_COOKIE_NAME)
-    store = import_module(settings.SESSION_ENGINE).SessionStore(cookie)
-    if isinstance(store, SessionStore) and (found := store._to_end(cookie))._may_hide_a_login:
+    store = store_type(cookie)
+    if (found := store._to_end(cookie))._may_hide_a_login:
         store._end(found)
 
 
 request_started.connect(_end_hidden_session)
+
+# Django's middleware imports the engine when the site starts, and calls nothing in it before the first request.
+if settings.configured and __name__ == settings.SESSION_ENGINE:
+    _logout_path()
 
 
 def _time_left(previous: SessionBase) -> float:

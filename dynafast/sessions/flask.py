@@ -1,6 +1,5 @@
-"""Sessions for Flask: ``app.session_interface = SessionInterface(client, prefix=..., login_keys=...)``."""
+"""Sessions for Flask: ``app.session_interface = SessionInterface(client, ...)``."""
 
-import re
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from importlib import import_module
@@ -14,7 +13,7 @@ from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, DynafastError
 from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies, is_forwarded_from_https
-from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
+from dynafast.sessions.identity import LoginKey, LogoutPath, checked_keys, checked_logout_path
 from dynafast.sessions.mapping import Serializer, SessionDict, UnreadableSession
 from dynafast.sessions.rules import SessionEndedError, State
 from dynafast.sessions.store import Seconds, Sessions, checked_prefix, lifetime_for
@@ -146,7 +145,8 @@ class SessionInterface(flask_sessions.SessionInterface):
         client: a blocking client. It serves async views too, since Flask loads and saves sessions outside of them.
         prefix, lifetime: as for `Sessions`. The prefix is required.
         login_keys: required. The session gets a new id when a value under one of them changes. A tuple is a nested key.
-        logout_path: a regular expression. A request whose path has a match ends a session that an outage hides.
+        logout_path: required. A regular expression, or False if the site has no logout view. A request whose path has
+            a match ends a session that an outage hides.
         https_only: whether the cookie is ``Secure``. None: with ``SESSION_COOKIE_SECURE``, or if the request is HTTPS.
     """
 
@@ -158,7 +158,7 @@ class SessionInterface(flask_sessions.SessionInterface):
         *,
         prefix: str | None = None,
         login_keys: Collection[LoginKey] | None = None,
-        logout_path: str = LOGOUT_PATH,
+        logout_path: LogoutPath | None = None,
         https_only: bool | None = None,
         lifetime: Seconds | None = None,
     ) -> None:
@@ -167,7 +167,7 @@ class SessionInterface(flask_sessions.SessionInterface):
         self._client = client
         self._prefix = checked_prefix(prefix)
         self._login_keys = checked_keys(login_keys)
-        self._logout_path = re.compile(logout_path)
+        self._logout_path = checked_logout_path(logout_path)
         self._https_only = https_only
         self._lifetime = lifetime
 

@@ -1,7 +1,6 @@
 """Sessions for Starlette and FastAPI: ``app.add_middleware(SessionMiddleware, client=client, ...)``."""
 
 import json
-import re
 from collections.abc import Collection
 from datetime import timedelta
 from typing import Any, Literal, cast
@@ -17,7 +16,7 @@ from dynafast.client.blocking import Client
 from dynafast.errors import DynafastError
 from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies, is_forwarded_from_https
-from dynafast.sessions.identity import LOGOUT_PATH, LoginKey, checked_keys
+from dynafast.sessions.identity import LoginKey, LogoutPath, checked_keys, checked_logout_path
 from dynafast.sessions.mapping import Operation, SessionDict, UnreadableSession
 from dynafast.sessions.rules import Session, SessionEndedError
 from dynafast.sessions.store import AsyncSessions, Seconds, Sessions, lifetime_for
@@ -44,7 +43,8 @@ class SessionMiddleware:
         https_only: whether the cookie is ``Secure``. None: if the request is HTTPS.
         prefix, lifetime: as for `Sessions`. The prefix is required.
         login_keys: required. The session gets a new id when a value under one of them changes. A tuple is a nested key.
-        logout_path: a regular expression. A request whose path has a match ends a session that an outage hides.
+        logout_path: required. A regular expression, or False if the site has no logout view. A request whose path has
+            a match ends a session that an outage hides.
     """
 
     def __init__(
@@ -61,12 +61,12 @@ class SessionMiddleware:
         partitioned: bool = False,
         prefix: str | None = None,
         login_keys: Collection[LoginKey] | None = None,
-        logout_path: str = LOGOUT_PATH,
+        logout_path: LogoutPath | None = None,
         lifetime: Seconds | None = None,
     ) -> None:
         self.app = app
         self._name, self._login_keys = session_cookie, checked_keys(login_keys)
-        self._logout_path = re.compile(logout_path)
+        self._logout_path = checked_logout_path(logout_path)
         self._https_only = https_only
         self._ttl_s = as_seconds(MAX_AGE if max_age is None else max_age)
         self._max_age = [] if max_age is None else [f"Max-Age={self._ttl_s:.0f}"]

@@ -23,7 +23,8 @@ from dynafast.sessions.flask import SessionInterface
 from dynafast.sessions.starlette import SessionMiddleware
 
 PREFIX = "web-session/"  # Django's default
-OPTIONS = {"prefix": PREFIX, "login_keys": ["user"]}
+LOGOUT_PATH = "^/(logout|tschüss)/"
+OPTIONS = {"prefix": PREFIX, "login_keys": ["user"], "logout_path": LOGOUT_PATH}
 VIEWS = {}
 _numbers = count()
 
@@ -103,8 +104,12 @@ def run_view(number, session):
 
 
 def wsgi_site(app):
+    def serve(environ, start_response):
+        # A server passes each byte of the path as one character, but httpx has decoded them.
+        return app(environ | {"PATH_INFO": environ["PATH_INFO"].encode().decode("latin-1")}, start_response)
+
     def send(request):
-        response = httpx.WSGITransport(app).handle_request(request)
+        response = httpx.WSGITransport(serve).handle_request(request)
         response.read()
         return response
 
@@ -133,6 +138,7 @@ def django_settings(**options):
     return override_settings(
         SESSION_ENGINE="dynafast.sessions.django",
         DYNAFAST=options,
+        DYNAFAST_SESSION_LOGOUT_PATH=LOGOUT_PATH,
         SESSION_COOKIE_NAME="session",
         ROOT_URLCONF=__name__,
         MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],

@@ -328,7 +328,7 @@ def test_django_passes_its_own_tests_of_sessions_and_logins(tests_of_django: Pat
     labels += [f"auth_tests.test_views.{name}" for name in ("LoginTest", "LogoutTest", "SessionAuthenticationTests")]
     with Cluster(1, partitions=8) as one:
         engine = {"SESSION_ENGINE": "dynafast.sessions.django", "DYNAFAST": {"addresses": one.addresses}}
-        pass_tests_of_django(tests_of_django, *labels, **engine)
+        pass_tests_of_django(tests_of_django, *labels, **engine, DYNAFAST_SESSION_LOGOUT_PATH="/logout/?$")
 
 
 def test_extras_of_django_redis(three: Cluster, key_by_key: Address) -> None:

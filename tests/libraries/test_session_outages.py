@@ -223,7 +223,7 @@ def test_a_logout_behind_a_login_check_ends_a_hidden_session(framework):
     with simulated() as (shop, sites):
         site, views = sites[framework]
         shop.divide()
-        browsers = {path: Browser(site) for path in ("shop/logout", "Sign-Out", "blog-outline", "catalog-off")}
+        browsers = {path: Browser(site) for path in ("logout", "tschüss", "sign-out", "help/logout")}
         for path, browser in browsers.items():
             alone(shop.near, browser.visit, partial(views.log_in, name="ada"))
             view = lambda session: views.user(session) and views.log_out(session)  # noqa: E731

@@ -32,7 +32,6 @@ import dynafast
 from dynafast.sessions import Session, Sessions, State, ids, starlette
 from dynafast.sessions.django import SessionStore
 from dynafast.sessions.flask import SessionInterface
-from dynafast.sessions.identity import LOGOUT_PATH
 from dynafast.testing import Cluster
 from tests.docs.typist import SKIP, Typist, examples
 from tests.libraries import sites
@@ -190,7 +189,7 @@ def test_bad_settings_are_named(client):
     with pytest.raises(dynafast.ConfigError, match="lifetime"):
         Sessions(client, prefix="site/", lifetime=0)
     adapters = [SessionInterface, partial(starlette.SessionMiddleware, None)]
-    for adapter in [Sessions, *(partial(adapter, login_keys=[]) for adapter in adapters)]:
+    for adapter in [Sessions, *(partial(adapter, login_keys=[], logout_path=False) for adapter in adapters)]:
         with pytest.raises(dynafast.ConfigError, match='pass prefix="web-session/"'):
             adapter(client)
     for adapter in adapters:
@@ -434,13 +433,6 @@ def test_a_logout_in_a_streamed_response_of_flask_holds(client, logs_in):
         browser.set_cookie("session", site.store(None, user="ada", cart=1).cookie)
         assert browser.get(f"/stream/{number}", buffered=True).text == "begun"
         assert site.visit(browser.get_cookie("session").value).shown == user
-
-
-def test_the_usual_paths_of_a_logout_match_but_not_its_icon():
-    logouts = "logout a/Sign-Out/ logout.html logoff.php logout-all-devices logout_user logoutUser user_logout doLogout"
-    others = "blog-outline catalog-off signoffice img/logout.svg logout-icon.png logout.min.js help/how-to-log-out"
-    paths = f"{logouts} {others}".split()
-    assert [path for path in paths if re.search(LOGOUT_PATH, f"/{path}")] == logouts.split()
 
 
 @pytest.mark.parametrize("in_async_view", [False, True])
@@ -859,6 +851,8 @@ def test_the_manual_works_as_typed(cluster, tmp_path):
         reader.follow("docs/reference/sessions.md", {})
     written = runpy.run_path(tmp_path / "settings.py")
     assert written["SESSION_ENGINE"] == SessionStore.__module__
+    paths = ["/accounts/logout/", "/admin/logout/", "/admin/", "/static/logout.svg"]
+    assert [path for path in paths if re.search(written["DYNAFAST_SESSION_LOGOUT_PATH"], path)] == paths[:2]
     with sites.django_site(**written["DYNAFAST"]) as site:
         assert site.visit(site.log_in("ada")).shown == "ada"
     (tmp_path / "test_site.py").write_text(SITE_TEST)
@@ -869,6 +863,7 @@ SITE_TEST = """
 from django.conf import settings
 from django.test import Client
 settings.configure(SECRET_KEY="for tests", SESSION_ENGINE="dynafast.sessions.django")
+settings.DYNAFAST_SESSION_LOGOUT_PATH = False
 
 def test_the_session_is_in_the_test_cluster(dynafast_cluster):
     assert Client().session.session_key
@@ -910,6 +905,7 @@ def test_the_manuals_recipe_moves_sessions_from_a_database(cluster, client, tmp_
     [script] = [text for text in texts if text.startswith("# move_sessions.py")]
     [command] = [text for text in texts if text.startswith("python manage.py")]
     ours = f"DYNAFAST = {{'addresses': {cluster.addresses}}}\nDYNAFAST_SESSION_PREFIX = 'moved/'\n"
+    ours += "DYNAFAST_SESSION_LOGOUT_PATH = False\n"
     for name, text in {"settings": PROJECT + settings + ours, "manage": MANAGE, "move_sessions": script}.items():
         (tmp_path / f"{name}.py").write_text(text)
     *_, live, expired = run(["manage.py", "shell", "-c", OLD_LOGINS]).split()

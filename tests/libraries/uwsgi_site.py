@@ -11,7 +11,7 @@ client = dynafast.Client(os.environ["SITE_NODE"], timeout=30)
 BANNER = client.get("banner").value
 
 application = flask.Flask(__name__)
-application.session_interface = SessionInterface(client, prefix="site/", login_keys=["user"])
+application.session_interface = SessionInterface(client, prefix="site/", login_keys=["user"], logout_path=False)
 
 
 @application.post("/login/<user>")

@@ -18,12 +18,20 @@ INTENDED_BREAKS = {
     "dynafast.AsyncTypedAtomic.items",
 }
 
+# The parameters that have lost their default on purpose.
+LOST_DEFAULTS = {
+    "dynafast.sessions.flask.SessionInterface": "logout_path",
+    "dynafast.sessions.starlette.SessionMiddleware": "logout_path",
+}
+
 # The states that these events reported cannot arise.
 IMPOSSIBLE_EVENTS: set[str] = set()
 
 
 def test_names_signatures_flags_and_routes_are_kept() -> None:
     saved = json.loads((LAST_RELEASE / "surface.json").read_text())
+    for name, parameter in LOST_DEFAULTS.items():
+        del saved[name]["defaults"][parameter]
     assert breaks({name: saved[name] for name in saved.keys() - INTENDED_BREAKS}, describe()) == []
 
 

@@ -9,6 +9,7 @@ DYNAFAST = {
     # With "yes", the shop stays up even on the last machine, but a logout can take effect late.
     "degrade": os.environ.get("SHOP_DEGRADE", "no") == "yes",
 }
+DYNAFAST_SESSION_LOGOUT_PATH = "/logout/?$"
 
 SECRET_KEY = os.environ["SHOP_SECRET"]  # the same on all web servers
 ALLOWED_HOSTS = os.environ.get("SHOP_HOSTS", "127.0.0.1,localhost").split(",")
