@@ -8,7 +8,7 @@ LOG_EVERY_S = 30  # where the output is no terminal
 
 
 class Progress:
-    """A plugin for the process that prints. pytest still reports each failure, and the summary."""
+    """A plugin for the process that prints. It names a failure at once, and pytest reports it at the end."""
 
     def __init__(self, config):
         self._config = config
@@ -24,11 +24,13 @@ class Progress:
         return category, "", word
 
     def pytest_runtest_logreport(self, report):
-        self._failed += report.failed
+        terminal = self._config.pluginmanager.get_plugin("terminalreporter")
+        if report.failed:
+            self._failed += 1
+            terminal.write(f"{'\r\x1b[K' * terminal.isatty()}Failed: {report.nodeid}\n", flush=True)
         if report.when != "teardown":
             return
         self._done += 1
-        terminal = self._config.pluginmanager.get_plugin("terminalreporter")
         line = f"Ran {self._done} of {self._total} tests" + (f", {self._failed} failed" if self._failed else "")
         if terminal.isatty():
             terminal.write(f"\r{line}", flush=True)
