@@ -1,7 +1,5 @@
 """Options and arguments that several subcommands share: the node, the timeout, keys, values and contexts."""
 
-import base64
-import binascii
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -158,6 +156,8 @@ def read_value(text: str) -> bytes:
 
 def context_text(context: bytes | None) -> str | None:
     """Return *context* as text for the command line and JSON: URL-safe base64 without padding."""
+    import base64  # here: most commands start without it
+
     return None if context is None else base64.urlsafe_b64encode(context).rstrip(b"=").decode()
 
 
@@ -169,9 +169,11 @@ def parse_context(text: str | None) -> bytes | None:
     """
     if text is None:
         return None
+    import base64
+
     try:
         context = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
-    except binascii.Error, ValueError:
+    except ValueError:
         context = b""
     if not context or context_text(context) != text:
         raise BadContextError("invalid context: pass one that get --json printed")
