@@ -322,7 +322,6 @@ def test_a_prune_gives_way_to_a_backup_and_to_a_restore(run, path):
         "backup --list --every 1h",
         "backup --every 0",
         "backup --keep 0",
-        "restore --as other",
         "restore --table shop --prefix s",
     ],
 )

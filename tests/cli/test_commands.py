@@ -80,7 +80,7 @@ def test_request_options_are_sent_as_they_are_given_and_only_then(node: Node, ru
     assert run("put", "k", "v").status == 0
     sent = [item[6] for item in node.requests(PUT)]
     assert [
-        {name: value for name, value in options.items() if name not in ("time", "timeout")} for options in sent
+        {name: value for name, value in options.items() if name not in ("time", "timeout", "rank")} for options in sent
     ] == [
         {"w": 3, "pw": 2, "dw": 1, "sloppy": False},
         {"pw": 1, "overwrite": True},

@@ -281,7 +281,7 @@ def test_failover_and_failback(source, standby):
         cursor = client.change_cursor()
         tables.put_item(TableName="people", Item=item)
         gateway.stop()
-        written = client.changes("people/", cursor=cursor, follow=False)
+        written = client.changes("people", cursor=cursor, follow=False)
         entries = [State(one.stored_key, []) for one in written if b"/items/" not in one.key]
         assert entries
         client.apply_states(entries)  # as if the index entry had not been copied yet
