@@ -9,7 +9,7 @@ def python_command(module: str) -> tuple[str, ...]:
 
     That directory may hold anybody's files. It is searched only if this process has imported dynafast itself from it.
     """
-    home = Path(__file__).parent.parent
+    home = Path(__file__).parents[2]
     try:
         from_here = sys.path[0] in ("", str(home)) and home.samefile(".")
     except OSError:  # this user may not search the current directory

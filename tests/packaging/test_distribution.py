@@ -37,7 +37,7 @@ extras |= {name for name in names if name.startswith("dynafast.copies.") and ".t
 extras |= {"dynafast.copies.backups.bucket", "dynafast.testing.fixtures"}  # need botocore and pytest
 extras |= {"dynafast.copies.backups.s3_client"}  # needs botocore
 extras |= {f"dynafast.sessions.{name}" for name in ("django", "flask", "starlette")}
-web = "access app connections feed guard keys metrics queries responses search view"
+web = "access app connections feed guard keys metrics queries responses routes search view"
 extras |= {f"dynafast.web.{name}" for name in web.split()}
 extras |= {"dynafast.tracing"}  # needs OpenTelemetry
 # These need the extra `dynamodb`.
