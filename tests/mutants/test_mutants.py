@@ -227,6 +227,7 @@ def checkout(tmp_path):
         path.write_text(source)
         (path.parent / "__init__.py").touch()
     (root / "_ext").mkdir()
+    (root / "tests/bugs/catalog").mkdir(parents=True)
     (root / "dynafast/_ext").symlink_to("../_ext")
     shutil.copy(ROOT / "setup.py", root)
     return root
