@@ -285,9 +285,13 @@ class Restore:
             yield from storage.confirm(self.context, table, table.address(item.attributes), table.epoch)
 
     def _put(self, item: Sized) -> Operation[str]:
+        is_equal = False
+
         def decide(old: Sized | None) -> tuple[Sized, Json]:
+            nonlocal is_equal
             self._present += old is not None
-            if old is not None and self.mode is Mode.FILL and old.attributes != item.attributes:
+            if old is not None and self.mode is Mode.FILL:
+                is_equal = old.attributes == item.attributes
                 raise ConditionalCheckFailed
             return item, {}
 
@@ -306,7 +310,7 @@ class Restore:
         try:
             yield from storage.change(context, table, item.attributes, decide)
         except ConditionalCheckFailed:
-            return self._leave("kept", item)
+            return "written" if is_equal else self._leave("kept", item)
         return "written"
 
     def _compared(self, live: Sized | None, item: Sized) -> str:
