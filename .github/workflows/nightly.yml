@@ -10,11 +10,13 @@ jobs:
   soak:
     runs-on: ubuntu-24.04
     container: python:3.14-bookworm
-    timeout-minutes: 120
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
       - run: make soak MINUTES=60
       - run: .venv/bin/dynafast sim --explore --minutes 15
+        if: ${{ !cancelled() }}
+      - run: make test-reach
         if: ${{ !cancelled() }}
       - uses: actions/upload-artifact@v4
         if: failure()
