@@ -182,6 +182,8 @@ def replica_returns_during_a_backup(vault: Vault) -> None:
         patch.object(AntiEntropy, "_compare", nothing),
         stalled(HintedHandoff, "_continue"),
         patch.object(Coverage, "survey", before_a_return),
+        # A page that the last replica leads would have the write anyway.
+        patch.object(Scan, "address", lambda *_: first.address),
     ):
         second.start()
         vault.wait(NOTICED_S)
