@@ -20,7 +20,7 @@ COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
 REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
     print(*tomllib.load(open("pyproject.toml", "rb"))$(1), sep="\n")'
 
-.PHONY: build everything demo test test-slow test-alone test-real test-virtual test-bugs test-reach test-client-python test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
+.PHONY: build everything demo test test-slow test-alone test-real test-virtual test-bugs test-simulator test-reach first-runs test-client-python test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
 .DEFAULT_GOAL := build
 
 # Everything for development. `make demo` and `make test` install and compile only what they need.
@@ -94,9 +94,16 @@ WITH_BUGS := $(BIN)/python -m tests.bugs
 test-bugs: $(VENV)/built $(VENV)/test
 	@$(WITH_BUGS) -m pytest $(BY_TEST) --quiet --suite bugs
 
-# This repeats the simulator's runs of CI, so only the nightly workflow calls it.
+# The simulator's fixed runs, without those that only repeat what others reach.
+test-simulator: $(VENV)/built
+	@$(BIN)/python -m tests.corpus check
+
+# All fixed runs, which must also reach the places of the compiled bugs. The nightly workflow calls this.
 test-reach: $(VENV)/built $(VENV)/test
-	@$(WITH_BUGS) -m tests.bugs.reach
+	@$(WITH_BUGS) -m tests.corpus check --all
+
+first-runs: $(VENV)/built $(VENV)/test
+	@$(WITH_BUGS) -m tests.corpus renew
 
 # The clients on the latest Python, which cannot run nodes.
 test-client-python: $(VENV)/built $(VENV)/test

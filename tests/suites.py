@@ -22,7 +22,7 @@ QUICK = [
 SLOW_MARKS = {"slow", "alone", "hypothesis"}  # Hypothesis marks its property tests itself
 
 # The slow tests in these run in virtual time, so a busy machine cannot fail them. All other slow tests are `real`.
-VIRTUAL = ["bugs", "core", "mutants", "sim", "dynamodb/test_simulation.py"]
+VIRTUAL = ["bugs", "core", "corpus", "mutants", "sim", "dynamodb/test_simulation.py"]
 
 ENTRIES = {"lint": LINT, "quick": QUICK, "bugs": BUGS, "virtual": VIRTUAL}
 NAMES = [*ENTRIES, "alone", "real"]

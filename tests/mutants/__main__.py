@@ -5,9 +5,9 @@ from pathlib import Path
 
 import click
 
+from tests.corpus.table import first_runs, read_table
 from tests.mutants import catalog, report
 from tests.mutants.mutations import OPERATORS
-from tests.mutants.runs import read_table
 from tests.mutants.study import Study, take_snapshot
 from tests.sources import ROOT
 
@@ -21,7 +21,7 @@ FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 @click.option("--files", "patterns", metavar="GLOB", multiple=True, help="Draw from these files instead.")
 @click.option("--named", "names", metavar="NAME|ID|all", multiple=True, help="Judge these mutants, and draw none.")
 @click.option("--runs", "runs_max", type=click.IntRange(0), help="Give a mutant at most this many runs.")
-@click.option("--table", type=FILE, default=ROOT / ".ci/simulator-runs", help="The runs. Default: those of CI.")
+@click.option("--table", type=FILE, help="The runs. Default: those that CI never leaves out.")
 @click.option("--verdicts", "verdicts_path", type=FILE, default=catalog.VERDICTS, help="Another file of verdicts.")
 @click.option("--trust-verdicts", is_flag=True, help="Do not run the mutants that are judged harmless or redundant.")
 @click.option("--list", "lists", is_flag=True, help="Print the mutants, and run nothing.")
@@ -42,7 +42,7 @@ def main(
     patterns: tuple[str, ...],
     names: tuple[str, ...],
     runs_max: int | None,
-    table: Path,
+    table: Path | None,
     verdicts_path: Path,
     trust_verdicts: bool,
     lists: bool,
@@ -55,7 +55,7 @@ def main(
 
     The same command continues after an interruption, as does one with a higher --count or --runs.
     """
-    runs = read_table(table)
+    runs = read_table(table) if table else first_runs()
     verdicts = catalog.read_verdicts(verdicts_path)
     study_directory = directory / snapshot if snapshot else take_snapshot(ROOT, directory)
     package = study_directory / "package"

@@ -15,8 +15,9 @@ from pathlib import Path
 
 import click
 
+from tests.corpus.table import Run
 from tests.mutants.mutations import Mutant, SourceFile
-from tests.mutants.runs import Candidate, Run, most_promising_first
+from tests.mutants.runs import Candidate, most_promising_first
 from tests.mutants.trees import BrokenTreeError, Outcome, Worker, changed_tree, copy_package, fingerprint
 
 SURVEY_LIMIT_S = 600

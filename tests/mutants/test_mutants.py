@@ -7,10 +7,11 @@ from contextlib import closing
 import pytest
 from click import ClickException
 
+from tests.corpus.table import Run
 from tests.mutants import catalog, report, study
 from tests.mutants.catalog import Verdict
 from tests.mutants.mutations import SourceFile
-from tests.mutants.runs import Candidate, Run, most_promising_first, read_table
+from tests.mutants.runs import Candidate, most_promising_first
 from tests.mutants.study import Journal, Judgement, Status, Study, take_snapshot
 from tests.mutants.trees import Outcome, Worker, fingerprint
 from tests.sources import ROOT
@@ -151,25 +152,6 @@ def test_a_bad_verdict_is_refused(tmp_path, line):
     (tmp_path / "verdicts").write_text(f"# A comment.\n{line}\n")
     with pytest.raises(ClickException, match=r"line [23]: write an id"):
         catalog.read_verdicts(tmp_path / "verdicts")
-
-
-def test_rows_become_seeds_and_batches(tmp_path):
-    table = tmp_path / "table"
-    table.write_text("# A comment.\n--seed 4 --count 2 --ops 9\n\n--explore --count 1500 --seed 1\n")
-    assert read_table(table) == [
-        Run("--ops 9 --seed 4", 2),
-        Run("--ops 9 --seed 5", 2),
-        Run("--explore --seed 1 --count 1000", 4),
-        Run("--explore --seed 1001 --count 500", 4),
-    ]
-    table.write_text("--count 2\n")
-    with pytest.raises(ClickException, match="line 1: a row must have --seed N and --count N"):
-        read_table(table)
-
-
-@pytest.mark.skipif(not (ROOT / ".ci").exists(), reason="a source distribution has no CI")
-def test_the_table_of_ci_can_be_read():
-    assert read_table(ROOT / ".ci/simulator-runs")
 
 
 def test_cheap_runs_with_many_hits_come_first_but_rows_take_turns():
