@@ -30,6 +30,8 @@ from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, lacking, play, scenarios
 from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
+from dynafast.sim.sla.faults import named_machine_faults
+from dynafast.sim.sla.run import NODES_MIN, simulate_sla
 from dynafast.text.advice import command_line
 from dynafast.web.player import player
 
@@ -38,6 +40,7 @@ SEED_MAX = 2**32
 AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
 REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "as_json"}
 EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules", "regions", "primary"}
+NOT_WITH_SLA = {"regions", "primary", "ops", "hunts", "scenario", "dynamodb", "feed", "standby", "backup", "combine"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 WORDS = "dynafast.sim.words"  # the key of the command's arguments in its context
 CHECKOUT = Path(__file__).parents[2]  # unless the package is installed
@@ -121,6 +124,11 @@ class _ScenarioName(click.Choice[str]):
 @click.option("--standby", is_flag=True, help="Simulate a second cluster too, and a mirror into it.")
 @click.option("--backup", is_flag=True, help="Make backups too, and restore them into a second cluster.")
 @click.option("--combine", is_flag=True, help="Let every seed draw a combination of these workloads, not one in five.")
+@click.option(
+    "--sla",
+    is_flag=True,
+    help="Check that no call takes 300 ms while one machine has one fault, in three to five nodes.",
+)
 @click.option("--explore", is_flag=True, help="Run short schedules on one key, with adversarial delivery of messages.")
 @click.option("--replay", "schedule", metavar="SCHEDULE", help="Run one schedule of --explore, and print each step.")
 @click.option("--jobs", type=click.IntRange(1), help="Number of processes that run seeds. Default: one for each core.")
@@ -147,6 +155,7 @@ def sim(
     hunts: bool,
     scenario: str | None,
     combine: bool,
+    sla: bool,
     explore: bool,
     schedule: str | None,
     jobs: int | None,
@@ -221,23 +230,31 @@ def sim(
         ctx.exit(Exit.DONE if passed else FAILED)
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
+    if sla:
+        _allow_only(ctx, ctx.params.keys() - NOT_WITH_SLA, "--sla")
     if hunts:
         ctx.exit(_hunt(wanted))
     if scenario == "all":
         ctx.exit(_play(chosen, broken, html))
     if scenario is not None:
         ctx.exit(_play([scenario], broken, html))
-    run = partial(
-        _run,
-        workloads,
-        combine=combine,
-        nodes=nodes,
-        regions=regions,
-        primary=primary,
-        ops=ops,
-        faults=named_faults(faults),
-        bugs=broken,
-    )
+    if sla:
+        if nodes < NODES_MIN:
+            raise click.UsageError(f"--sla needs at least {NODES_MIN} --nodes, so that the cluster can spare one")
+        is_drawn = ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT
+        run = partial(simulate_sla, nodes=None if is_drawn else nodes, faults=named_machine_faults(faults), bugs=broken)
+    else:
+        run = partial(
+            _run,
+            workloads,
+            combine=combine,
+            nodes=nodes,
+            regions=regions,
+            primary=primary,
+            ops=ops,
+            faults=named_faults(faults),
+            bugs=broken,
+        )
     if count is not None or minutes is not None:
         seeds = _fresh(minutes) if minutes is not None else iter(range(seed, seed + (count or 1)))
         ctx.exit(_many(run, seeds, faults, broken, failures, rules=rules, jobs=jobs))

@@ -81,6 +81,7 @@ class Options:
     added_regions: int = 0  # so many of them are added while the clients work
     moves_votes: bool = False  # whether the primary is then closed, and opened again
     gc_wait_ms: int = 0  # how old a tombstone must be for GC; servers wait for `TIMEOUT_MAX_MS`
+    sla_fault: str = ""  # the only fault of a run that checks the SLA; empty in any other run
     workloads: tuple[str, ...] = ()  # that run beside the clients
     feed: FeedLimits | None = None  # None: the change feed is off
     weights: dict[str, int] = field(default_factory=dict)  # fault -> how often it strikes, relative to the others

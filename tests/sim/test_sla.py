@@ -1,0 +1,64 @@
+"""Runs with ``--sla`` fail if a call waits 300 ms for one faulty machine, and tolerate only what the manual does."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from dynafast.cli.sim import sim
+from dynafast.sim.machines.world import MS, SECOND
+from dynafast.sim.sla.faults import CUT_FROM_BOTH, CUT_FROM_PEERS, FROZEN, KILLED, SLOW_DISK
+from dynafast.sim.sla.kinds import KINDS, UPDATE, LibraryKind
+from dynafast.sim.sla.limits import FaultPeriod, TimedCall, worst_misses
+from dynafast.sim.sla.run import REPETITIONS, simulate_sla
+
+PERIODS = [FaultPeriod(10 * SECOND, 20 * SECOND)]
+
+
+@pytest.mark.parametrize("fault", [KILLED, FROZEN, CUT_FROM_PEERS, CUT_FROM_BOTH, SLOW_DISK])
+def test_a_call_that_needs_the_faulty_machine_fails_the_run(monkeypatch, fault):
+    slow = LibraryKind([lambda call, key: call.put(key, b"", overwrite=True, pw=3, dw=3)])
+    monkeypatch.setitem(KINDS, "put to all", slow)
+    result = simulate_sla(1, nodes=3, faults=[fault], kinds=["put to all"])
+    assert result.faults == {fault: REPETITIONS}
+    assert result.violation.invariant == "meets-sla"
+    assert f" {fault}: put to all " in result.violation.detail
+    assert " ms into fault " in result.violation.detail
+
+
+@pytest.mark.parametrize(
+    ("kind", "fault", "began_s", "took_ms", "traits", "misses"),
+    [
+        ("get", FROZEN, 11, 300, {}, False),
+        ("get", FROZEN, 11, 301, {}, True),
+        ("get", FROZEN, 21, 301, {}, True),
+        ("get", FROZEN, 11, 1, {"error": "UnavailableError"}, True),
+        (UPDATE, FROZEN, 11, 1200, {}, False),
+        (UPDATE, FROZEN, 11, 1201, {}, True),
+        (UPDATE, FROZEN, 21, 301, {}, True),
+        (UPDATE, FROZEN, 11, 301, {"is_homed": False}, True),
+        (UPDATE, KILLED, 11, 301, {}, True),
+        ("SET", CUT_FROM_PEERS, 11, 1200, {"is_local": True}, False),
+        ("SET", CUT_FROM_PEERS, 11, 1201, {"is_local": True}, True),
+        ("SET", CUT_FROM_PEERS, 11, 301, {}, True),
+        ("SET", SLOW_DISK, 11, 301, {"is_local": True}, True),
+    ],
+)
+def test_the_limits(kind, fault, began_s, took_ms, traits, misses):
+    began_ns = began_s * SECOND
+    call = TimedCall(kind, began_ns, began_ns + took_ms * MS, None, is_homed=True)._replace(**traits)
+    assert worst_misses([call], fault, PERIODS) == [call] * misses
+
+
+def test_the_replay_repeats_what_the_seed_has_drawn():
+    drawn = json.loads(CliRunner().invoke(sim, ["--sla", "--seed", "3", "--json"]).output)
+    again = json.loads(CliRunner().invoke(sim, [*drawn["replay"].split()[2:], "--json"]).output)
+    assert drawn["ops"] > 100
+    assert again["digest"] == drawn["digest"]
+
+
+@pytest.mark.parametrize("words", ["--nodes 2", "--regions 2", "--feed", "--ops 5", "--explore", "--faults clog"])
+def test_options_that_do_not_apply_are_refused(words):
+    result = CliRunner().invoke(sim, ["--sla", *words.split()])
+    assert result.exit_code != 0
+    assert "--sla" in result.output + str(result.exception)
