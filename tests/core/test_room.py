@@ -263,3 +263,18 @@ def test_what_waits_for_room_is_answered_at_its_deadline() -> None:
     assert refused
     assert {answer[2] for answer in refused} == {"overloaded"}
     assert "were not read in time" in refused[0][3]
+
+
+def test_a_change_that_begins_as_a_read_and_waits_for_memory_gets_one_response() -> None:
+    cluster = Cluster(3)
+    pipe = cluster.client(0)
+    assert pipe.ask(Op.CHANGE, b"k", "set", b"v" * 20_000, b"1" * 16, {})[0] == Op.OK
+    settle(cluster)
+    reader = cluster.client(0).connection
+    reader.left(5 * NODE_MAX)
+    pipe.send([Op.CHANGE, 2, b"k", "set", b"new", b"2" * 16, {"version": 1, "timeout": 1000}])
+    run_ms(cluster, 100)
+    assert pipe.answers() == []
+    reader.left(0)
+    run_ms(cluster, 2_000)
+    assert [response[:3] for response in pipe.answers()] == [[Op.ERROR, 2, "conflict"]]
