@@ -5,7 +5,6 @@ from libc.stdint cimport uint32_t
 
 from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
 from dynafast._ext.data.record cimport put_record
-from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.counting cimport Votes, add_vote, begin_votes, count_votes, reaches
 from dynafast._ext.request.quorum cimport ASKED, FAILED
@@ -118,8 +117,7 @@ cdef class LeaderBallot(Ballot):
         return out.drop(out.size)           # frees the memory of a large message
 
     cdef int check_quorum(self) except -1:
-        if self.agreement.step is not self:
-            violated("a vote would count after its attempt has ended")
+        self.agreement.check_step(self)
         if self.majority(pending=False, same=False, digest=0):
             self.finish()
             self.agreement.contention.stale_ns = 0
@@ -135,6 +133,7 @@ cdef class LeaderBallot(Ballot):
         return self.agreement.abandon("unavailable", no_majority(self.holders))
 
     cdef int expired(self) except -1:
+        self.agreement.check_step(self)
         return self.agreement.advance()
 
 
@@ -213,6 +212,13 @@ cdef class Accept(LeaderBallot):
     cdef int won(self) except -1:
         return self.agreement.chosen(self)
 
+    cdef int retract(self) except -1:
+        cdef int i
+        for i in range(self.count):
+            if self.slots[i].sent_ns:
+                violated("an ACCEPT that was sent would count as not applied")
+        return LeaderBallot.retract(self)
+
     cdef int lost(self) except -1:
         if self.implies_promise:            # the store has refused the only vote, so the outcome is known
             self.retract()
@@ -226,4 +232,5 @@ cdef class AgreementPause(NodeOperation):
     cdef Agreement agreement
 
     cdef int expired(self) except -1:
+        self.agreement.check_step(self)
         return self.agreement.advance()

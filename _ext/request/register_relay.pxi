@@ -13,6 +13,7 @@ from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Cursor, decode_item
 from dynafast._ext.data.atomic cimport unpack_replies
 from dynafast._ext.data.change cimport RELAY
+from dynafast._ext.invariants cimport violated
 from dynafast._ext.wire.connection cimport OK
 
 cdef enum:
@@ -75,6 +76,8 @@ cdef class LocalAttempt(ChangeRequest):
         cdef RequestTable table = self.table
         cdef ChangeRelay relay = table.pending.get(self.change.relay_id) if self.change.relay_id else None
         cdef bint may_pass = asks_another(code) or meaning(code).unknown
+        if relay is not None and relay.current is not table.me:
+            violated("a node has led a change outside its relay's turn")
         if relay is None and may_pass and self.change.is_own and self.client.role_code != PEER:
             relay = _new_relay(self.proposer, self.client, self.client_id, self.object_key, self.change)
             relay.memory = self.memory
@@ -188,9 +191,15 @@ cdef class ChangeRelay(Forward):
 
     cdef int send(self, Peer peer, int64_t left_ms) except -1:
         cdef Change change = self.change
+        if self.current is not None:
+            violated("a relay would begin a turn before the last one has ended")
+        if self.is_applied or self.is_result_listed:
+            violated("a relay would send a change whose outcome it knows")
         if change.name and (self.awaited or self.is_unknown):
             reached("relay-leaves-copy-behind")
             change.note_copy(RELAY)
+        if not change.unanswered and (self.has_copies() or self.first_attempt is not None):
+            violated("a second copy of a change would travel as a first attempt")
         self.current = peer
         if peer.me:
             return self.lead()
@@ -206,6 +215,8 @@ cdef class ChangeRelay(Forward):
         cdef Change change = self.change
         cdef uint64_t now = self.table.clock.now()
         cdef int64_t valid_ns = self.valid_ns()
+        if valid_ns <= 0:
+            violated("a copy of a change could be applied after its deadline")
         if not change.unanswered and self.first is None:
             change.sent = now
         change.until = max(now, change.sent) + ms_to_time(valid_ns // 1_000_000)
@@ -268,6 +279,7 @@ cdef class ChangeRelay(Forward):
         return self.proceed()
 
     cdef int note_success(self, Peer who) except -1:
+        self.check_may_respond()
         if self.change.name:
             self.proposer.count_relayed(self.object_key)
         if self.change.settles and self.change.is_own:
@@ -352,9 +364,16 @@ cdef class ChangeRelay(Forward):
 
     # ---- responding
 
+    cdef int check_may_respond(self) except -1:
+        if not self.table.pending.has(self):
+            violated("a change would get a second response")
+        if self.current is self.table.me:
+            violated("a relay would respond while its own node leads the change")
+        return 0
+
     cdef int respond(self, list result) except -1:
-        self.table.pending.remove(self)
         self.note_success(None)
+        self.table.pending.remove(self)
         log_if_slow(self, self.client, self.arrived_ns, None)
         if not self.client.lost:
             self.table.stats.note(self.client, self.kind, self.arrived_ns)
@@ -370,6 +389,7 @@ cdef class ChangeRelay(Forward):
         return self.fail("unavailable", no_majority(self.table.voters.holders[self.partition]), details)
 
     cdef int fail(self, str code, str message, object details) except -1:
+        self.check_may_respond()
         if self.has_copies() and not meaning(code).unknown:
             code, message = "uncertain", f"the change may or may not have been applied: {message}"
         if self.has_copies() and self.change.is_own and not self.is_applied:
