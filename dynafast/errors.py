@@ -219,6 +219,24 @@ class BulkError(DynafastError):
         return f"{type(self).__name__}({str(self)!r})"
 
 
+class IncompleteChangeError(DynafastError):
+    """Some members have not confirmed a change of the cluster's settings.
+
+    The change is in force on the others, and spreads from them as soon as it can. It does no harm to make it again.
+
+    Attributes:
+        lacking: the names of those members, each with the reason.
+    """
+
+    def __init__(self, lacking: Mapping[str, str]) -> None:
+        super().__init__(lacking)
+        self.lacking = dict(lacking)
+
+    def __str__(self) -> str:
+        members = ", ".join(f"{name} {reason}" for name, reason in sorted(self.lacking.items()))
+        return f"not all members have the change: {members}. It is in force on the others, and spreads from them"
+
+
 class BackupError(DynafastError):
     """A backup cannot be written, read or restored."""
 

@@ -266,7 +266,7 @@ MODULES = {
 }
 # Each may import from those before it.
 CORE_ROOMS = [
-    *("cluster", "background", "membership", "health", "connections", "gc", "repair", "requests"),
+    *("cluster", "background", "settings", "membership", "health", "connections", "gc", "repair", "requests"),
     *("feed", "transfer", "copies", "admin", "redis"),
 ]
 

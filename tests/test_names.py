@@ -22,7 +22,7 @@ RETIRED = [
     (r"repeated (put|write|request)s?", "retry", 1),
     (r"hybrid times?", "timestamp", 18),
     (r"rooms?", "layer, budget, free space", 137),
-    (r"withdr[ae]wn?s?", "revoke", 50),
+    (r"withdr[ae]wn?s?", "revoke", 46),
     (r"fencing numbers?", "fencing token", 1),
     (r"stor(y|ies)", "scenario", 34),
     (r"broken rules?", "injected bug", 4),

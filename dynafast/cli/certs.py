@@ -7,9 +7,10 @@ from typing import Any
 
 import click
 
-from dynafast.cli.addresses import all_addresses
+from dynafast.cli.addresses import all_addresses, check_nodes
 from dynafast.cli.durations import Duration
 from dynafast.cli.main import CommandGroup
+from dynafast.cli.options import connection_options, open_client
 from dynafast.cli.output import note, print_table, warn
 from dynafast.errors import ConfigError
 from dynafast.protocol.access import Level
@@ -107,18 +108,44 @@ def token(name: str, may: str, prefix: str | None, days: float, folder: Path) ->
 @certs.command()
 @click.argument("name")
 @_folder
-def revoke(name: str, folder: Path) -> None:
+@click.option(
+    "--at",
+    metavar="tls://HOST:PORT",
+    multiple=True,
+    callback=all_addresses,
+    help="A node of the cluster, which tells all members. For several, use commas.",
+)
+@connection_options()
+def revoke(name: str, folder: Path, at: tuple[str, ...], timeout: float) -> None:
     """Revoke all certificates and tokens issued to NAME.
 
-    To revoke a single one, pass its id, or the token itself.
+    To revoke a single one, pass its id, or the token itself. With --at, this takes effect on all members. If some do
+    not confirm it, they are named, and the exit status is 4. The CA directory serves in place of --ca and --token.
     """
-    count = Authority(folder).withdraw(name)
-    if not count:
+    authority = Authority(folder)
+    check_nodes("--at", at)
+    count = authority.withdraw(name)
+    issued = authority.issued_to(name)
+    # A command that could not tell all members may be run again.
+    if not (issued if at else count):
         raise ConfigError(f"{name!r} has no valid certificate or token. List them: {_listing(folder)}")
-    click.echo(
-        f"{count} revoked. Copy {folder / WITHDRAWN} into each node's certificate directory, then send the node SIGHUP."
-        " For a node's certificate, also copy it beside each client's authority.crt"
-    )
+    revocation_list = folder / WITHDRAWN
+    if at:
+        _tell_members(authority, at, timeout, ca=folder / AUTHORITY)
+        click.echo(f"{len(issued)} revoked on all members.")
+    else:
+        click.echo(
+            f"{count} revoked, but no node knows that yet. Run this again with --at,"
+            f" or copy {revocation_list} into each node's certificate directory and send the node SIGHUP."
+        )
+    if any(row["kind"] == "node" for row in issued):
+        click.echo(f"For a node's certificate, also copy {revocation_list} beside each client's authority.crt.")
+
+
+def _tell_members(authority: Authority, at: tuple[str, ...], timeout: float, *, ca: Path) -> None:
+    """Send the whole revocation list, since the cluster may have missed an earlier part of it."""
+    with open_client(at, timeout, fallback=(str(ca), authority.own_token())) as client:
+        client._run(lambda call: call.revoke(authority.revoked()))
 
 
 @certs.command()

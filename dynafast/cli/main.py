@@ -30,6 +30,7 @@ from dynafast.errors import (
     ConfigError,
     ConflictError,
     DynafastError,
+    IncompleteChangeError,
     NotReachedError,
     RequestError,
     RequestTimeoutError,
@@ -297,6 +298,8 @@ def _error_object(error: DynafastError, words: Sequence[str]) -> dict[str, objec
     message = without_passwords(str(error), words)
     if isinstance(cause := _cause(error), RequestError):
         return {"code": cause.code, "message": message, "details": cause.details}
+    if isinstance(cause, IncompleteChangeError):
+        return {"code": "incomplete", "message": message, "details": {"lacking": cause.lacking}}
     code = {Exit.NOT_REACHED: "not-reached", Exit.USAGE: "usage"}.get(exit_status(error), "error")
     return {"code": code, "message": message, "details": {}}
 

@@ -108,14 +108,19 @@ def cluster_nodes(option: str, nodes: Sequence[str], timeout: float, ca: str | N
 
 
 @contextmanager
-def open_client(at: tuple[str, ...], timeout: float) -> Iterator[Client]:
+def open_client(at: tuple[str, ...], timeout: float, *, fallback: tuple[str, str] | None = None) -> Iterator[Client]:
     """Open a client of the nodes *at* for the length of a ``with`` statement.
+
+    *fallback* has what to use in place of ``--ca`` and ``--token``, if they are not given.
 
     Raises:
         ConfigError: one of them is not an address.
         NotReachedError: no node answers there. The message says what the user can do.
     """
     ca, token = secrets()
+    if fallback is not None:
+        ca = ca or fallback[0]
+        token = token or fallback[1]
     nodes = cluster_nodes("--at", at, timeout, ca, token)
     with Client(nodes, timeout=timeout, ca=ca, token=token) as client:
         try:

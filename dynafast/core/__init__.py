@@ -5,6 +5,7 @@ from the ones above it in this list:
 
 * `cluster`: what a node knows of members and seats.
 * `background`: runs the components, and throttles their work.
+* `settings`: the settings of the cluster, such as revocations.
 * `membership`: gossip, joins and departures.
 * `health`: failure detection, warnings and clocks.
 * `connections`: links between nodes, and access control.

@@ -15,6 +15,7 @@ class ReloadableCredentials(Credentials, Protocol):
     """What a node's process needs of `dynafast.security.credentials.NodeCredentials`."""
 
     validity: Validity
+    revoked: frozenset[str]
     ca_count: int
 
     def reload(self) -> None:

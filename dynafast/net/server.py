@@ -30,6 +30,7 @@ from dynafast.core.health.certificate import Certificate
 from dynafast.core.health.log_losses import LogLosses
 from dynafast.core.health.readiness import Readiness
 from dynafast.core.node import Node
+from dynafast.core.settings.revocations import Revocations
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
 from dynafast.net.choice import make_sockets
 from dynafast.net.connect import connect
@@ -299,7 +300,11 @@ class _Server:
         except ConfigError as error:
             log.warning("keys.unusable", error=str(error), hint="the node keeps its old certificates")
         else:
+            self._turn()
             self._node.runner.component(Certificate).validity = self._keys.validity
+            self._node.runner.component(Revocations).spread(self._keys.revoked)
+            self._sockets.pump()
+            self._ticks.notice()
             days = int((self._keys.validity.ends_ms / 1000 - time.time()) // DAY_S)
             log.info("keys.read", days=days, cas=self._keys.ca_count)
 
@@ -414,6 +419,8 @@ class _Server:
             certificate = node.runner.component(Certificate)
             certificate.validity, certificate.is_required = self._keys.validity, not self._keys.trusted
         _tell_time(node)
+        if self._keys is not None:
+            node.runner.component(Revocations).spread(self._keys.revoked)
         return node
 
     def _turn(self) -> None:

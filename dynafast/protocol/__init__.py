@@ -225,6 +225,8 @@ class Op(IntEnum):
     STANDBY = 60, "step role", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     HORIZON = 130, "", Role.CLIENT | Role.PEER, Level.WRITE, Scope.NO_KEYS
     PROMISE = 131, "step", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SETTINGS = 196, "section changes", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SHARE = 197, "message", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 
 # The requests of clients that wait for a node's budget. The others are cheap, wait on purpose, or are an operator's.

@@ -6,6 +6,9 @@ May not: read a key file or a clock; `dynafast.security` checks signatures.
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
 
+REVOKED = "revoked"  # the section of the cluster's settings that has the ids of revoked tokens and certificates
+ID_PATTERN = r"[0-9a-f]{1,40}"
+
 
 class Level(IntEnum):
     """What a caller may do. Each level includes those before it. ``_ext/wire/connection.pxd`` has the same numbers."""
@@ -52,12 +55,14 @@ class Validity:
     Attributes:
         ends_with_ca: whether its CA expires first, so that a new certificate would last no longer.
         rejection: why callers reject it even between these times.
+        id: by which it can be revoked.
     """
 
     begins_ms: int
     ends_ms: int
     ends_with_ca: bool = False
     rejection: Rejection | None = None
+    id: str = ""
 
 
 NOBODY = Pass(name="", id="", level=Level.NONE, ends_ms=0)  # of a caller that speaks TLS and has no certificate

@@ -31,6 +31,11 @@ TIMEOUT_DEFAULT_MS = 5_000  # of a request without the option ``timeout``
 TIMEOUT_MAX_MS = 60_000
 TTL_MAX_MS = 100 * 365 * 24 * 3600 * 1000  # how long a value may last that ends at all
 WEIGHT_MAX = 10_000  # of a node, relative to the others
+SETTINGS_MAX_COUNT = 1024  # names in one section of the cluster's settings
+SETTING_NAME_MAX = 1024
+SETTING_VALUE_MAX = 512
+CLEARED_MAX_COUNT = 2048  # tombstones in one section
+REVOKED_MAX_COUNT = 16_384  # names in the section of revocations
 WIRE_VERSION = 1
 
 # This rises with each release that adds to what a node can be asked. Release 0.6.0 states 1, and earlier ones none.

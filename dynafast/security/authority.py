@@ -37,6 +37,7 @@ from dynafast.text.advice import command_line
 
 AUTHORITY_DAYS = 20 * 365
 NODE_DAYS = 3 * 365
+OWN_TOKEN_DAYS = 15 / (24 * 60)
 TOKEN_DAYS = 365
 DAYS_MAX = AUTHORITY_DAYS
 
@@ -149,32 +150,45 @@ class Authority:
         if prefix is not None and level is Level.ADMIN:
             raise ConfigError("an admin may use all keys: leave the prefix out")
         id = secrets.token_hex(8)
+        self._note("token", name, id, days, may=level.name.lower(), prefix=prefix)
+        return self._sign(name, id, level, prefix, days)
+
+    def own_token(self) -> str:
+        """Return an admin token that lasts for `OWN_TOKEN_DAYS`, for a request of the CA itself. It is not listed."""
+        return self._sign("ca", secrets.token_hex(8), Level.ADMIN, None, OWN_TOKEN_DAYS)
+
+    def _sign(self, name: str, id: str, level: Level, prefix: str | None, days: float) -> str:
         now = int(time.time())
         claims: dict[str, Any] = {"sub": name, "jti": id, "iat": now, "exp": now + round(days * 86_400)}
         claims["may"] = level.name.lower()
         if prefix is not None:
             claims["prefix"] = prefix
-        self._note("token", name, id, days, may=claims["may"], prefix=prefix)
         return jwt.encode(claims, token_key(self._key), algorithm=ALGORITHM)
 
     def issued(self) -> list[dict[str, Any]]:
         """Return what this authority has made, the oldest first, with the key ``withdrawn`` for each. No secrets."""
-        withdrawn = read_withdrawn(self.folder / WITHDRAWN)
-        return [{**row, "withdrawn": row["id"] in withdrawn} for row in self._rows()]
+        revoked = set(self.revoked())
+        return [{**row, "withdrawn": row["id"] in revoked} for row in self._rows()]
+
+    def issued_to(self, name: str) -> list[dict[str, Any]]:
+        """Return those of the `issued` that *name* has, or the one whose id or text it is."""
+        with suppress(jwt.InvalidTokenError, KeyError):
+            name = jwt.decode(name, options={"verify_signature": False})["jti"]
+        return [row for row in self.issued() if name in (row["name"], row["id"], row["id"][:16])]
+
+    def revoked(self) -> list[str]:
+        """Return the ids in the revocation list."""
+        return read_withdrawn(self.folder / WITHDRAWN)
 
     def withdraw(self, name: str) -> int:
         """Withdraw all certificates and tokens that *name* has, or the one whose id or text it is. Return how many.
 
         The list is copied into the folders of nodes that are still here; others need a copy of the file `WITHDRAWN`.
         """
-        with suppress(jwt.InvalidTokenError, KeyError):
-            name = jwt.decode(name, options={"verify_signature": False})["jti"]
-        rows = [
-            row for row in self.issued() if name in (row["name"], row["id"], row["id"][:16]) and not row["withdrawn"]
-        ]
+        rows = [row for row in self.issued_to(name) if not row["withdrawn"]]
         if not rows:
             return 0
-        self._write_withdrawn([*read_withdrawn(self.folder / WITHDRAWN), *(row["id"] for row in rows)])
+        self._write_withdrawn([*self.revoked(), *(row["id"] for row in rows)])
         return len(rows)
 
     def rotate(self) -> None:

@@ -41,6 +41,7 @@ class NodeCredentials:
 
     Attributes:
         validity: that of this node's certificate.
+        revoked: the ids in its revocation list.
         ca_count: how many CAs the node trusts. It accepts the certificates and tokens of each.
     """
 
@@ -73,11 +74,12 @@ class NodeCredentials:
         if not signers:
             raise ConfigError(f"{self.folder / AUTHORITY} is not a certificate from dynafast certs")
         self._dialling, self._accepting, self._signers = dialling, accepting, signers
-        self._revoked = withdrawn
+        self.revoked = withdrawn
         trusted = {ca_id(ca): ca for ca in cas}
         self._known |= trusted
         self._retired = self._known.keys() - trusted.keys()
-        self.validity = replace(validity(own, cas), rejection=_rejection(own[0], cas, self._revoked))
+        rejection = _rejection(own[0], cas, self.revoked)
+        self.validity = replace(validity(own, cas), rejection=rejection, id=id_of(own[0]))
         self.ca_count = len(trusted)
 
     def accept(self, connection: Connection, submit: Callable[[Entrance], None]) -> None:
@@ -86,11 +88,11 @@ class NodeCredentials:
 
     def dial(self) -> Tls:
         """Return the TLS of a connection that this node opens to another one."""
-        return Tls(self._dialling, accepted=False, check=partial(check_node, revoked=self._revoked))
+        return Tls(self._dialling, accepted=False, check=partial(check_node, revoked=self.revoked))
 
     def is_revoked(self, id: str) -> bool:
         """Whether the administrator has revoked the token or certificate with that id."""
-        return id in self._revoked
+        return id in self.revoked
 
     def is_retired(self, issuer: bytes) -> bool:
         """Whether the CA with that id was trusted, and is not any more."""

@@ -10,7 +10,7 @@ import pytest
 from tests.docs import document
 
 TEXT = (document.ROOT / "docs/operations/security.md").read_text()
-COMMANDS = re.findall(r"^(?:    )?dynafast (certs .*)$", TEXT, re.M)
+COMMANDS = re.findall(r"^(?:    )?dynafast (certs (?!.* --at ).*)$", TEXT, re.M)
 
 
 def run(command: str, folder: Path) -> str:

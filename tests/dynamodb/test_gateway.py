@@ -162,8 +162,8 @@ def test_each_request_has_the_rights_of_its_token() -> None:
                     return error.response["Error"]["Code"] == "UnrecognizedClientException"
                 return False
 
-            cluster.authority.withdraw("shop")
-            cluster.nodes[0].reload()
+            at = "tls://" + cluster.nodes[0].address.removeprefix("tls://")
+            assert main(["certs", "revoke", "shop", "--from", str(cluster.authority.folder), "--at", at]) == 0
             eventually(is_revoked, "the revoked token is refused")
             gateway.stop()  # with idle TLS connections
         assert "ERROR" not in gateway.log

@@ -4,6 +4,7 @@ The node that a client is connected to checks its rights, also for requests that
 not: check a signature; the shell does that (`Credentials`).
 """
 
+from collections.abc import Container
 from typing import Protocol
 
 from dynafast._ext.wire.connection import Connection
@@ -27,7 +28,7 @@ class Credentials(Protocol):
         """Return what a token stands for. Raises AccessDeniedError if it is not one of this cluster."""
 
     def is_revoked(self, id: str) -> bool:
-        """Whether the administrator has revoked the token or certificate with that id."""
+        """Whether this node's own revocation list has the token or certificate with that id."""
 
     def is_retired(self, issuer: bytes) -> bool:
         """Whether the node has stopped trusting the CA that `Pass.issuer` names."""
@@ -36,11 +37,12 @@ class Credentials(Protocol):
 class Access:
     """Gives every caller its rights, until its credentials expire or are revoked.
 
-    If *keys* is None, everybody has all rights.
+    If *keys* is None, everybody has all rights. *revoked* has the ids that the cluster knows as revoked.
     """
 
-    def __init__(self, keys: Credentials | None) -> None:
+    def __init__(self, keys: Credentials | None, revoked: Container[str]) -> None:
         self._keys = keys
+        self._revoked = revoked
         self._given: dict[Connection, Pass] = {}
         self._next_ms = 0
 
@@ -87,18 +89,21 @@ class Access:
 
     def has_ended(self, given: Pass, now_ms: int) -> bool:
         """Whether a token or a certificate has expired or was revoked, or its CA was retired."""
-        if given.ends_ms <= now_ms:
+        if given.ends_ms <= now_ms or given.id in self._revoked:
             return True
         return self._keys is not None and (self._keys.is_revoked(given.id) or self._keys.is_retired(given.issuer))
 
     def tick(self, now_ms: int) -> None:
+        """Do as `check`, once a second."""
+        if not self._next_ms - CHECK_MS <= now_ms < self._next_ms:  # the system clock may have stepped back
+            self.check(now_ms)
+
+    def check(self, now_ms: int) -> None:
         """Take back the rights whose credentials are no longer valid. A client gets errors from then on.
 
         Nodes and Redis clients are disconnected. Otherwise they could keep receiving what they asked for earlier, such
         as messages.
         """
-        if self._next_ms - CHECK_MS <= now_ms < self._next_ms:  # the system clock may have stepped back
-            return
         self._next_ms = now_ms + CHECK_MS
         for connection, given in list(self._given.items()):
             if self.has_ended(given, now_ms):

@@ -16,6 +16,7 @@ Responses to heartbeats carry these alarms, so that ``status`` shows them at any
 * No other machine has reached this new node (`dynafast.core.membership.reachability`).
 * A clock is wrong, or nobody has vouched for this node (`Timekeeper`).
 * The certificate expires soon, or has expired (`Certificate`).
+* The revocations in this node's file are too many to be spread (`Revocations`).
 * The node has refused requests as ``overloaded`` in the last minute (`dynafast.core.health.refusals`).
 """
 
@@ -27,6 +28,7 @@ from dynafast.core.health.certificate import Certificate
 from dynafast.core.health.refusals import RecentRefusals
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.reachability import is_unreached, unreached_text
+from dynafast.core.settings.revocations import Revocations
 from dynafast.errors import RefusedError, StoreError
 from dynafast.protocol import is_label
 from dynafast.storage.interface import Batch
@@ -88,6 +90,7 @@ class Alarms(BackgroundTask):
         if requests.unvouched is not None and not (requests.starting or self.cluster.clock.ahead):
             told.append(requests.unvouched)
         told += self.runner.component(Timekeeper).warnings() + self.runner.component(Certificate).warnings()
+        told += self.runner.component(Revocations).warnings
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]

@@ -4,7 +4,10 @@ Open connections outlast the expiry. So a cluster whose certificates have expire
 reconnects. May not: read a certificate; the shell passes in its `Validity`.
 """
 
+from dataclasses import replace
+
 from dynafast.core.background.runner import BackgroundTask
+from dynafast.core.settings.revocations import Revocations
 from dynafast.protocol.access import Rejection, Validity
 from dynafast.text.wording import CERTIFICATE_WARNING
 
@@ -64,6 +67,8 @@ class Certificate(BackgroundTask):
         """Log each new warning, and repeat it daily."""
         if self.validity is None:
             return
+        if self.validity.rejection is None and self.validity.id in self.runner.component(Revocations):
+            self.validity = replace(self.validity, rejection=Rejection.REVOKED)
         for warning in self.warnings():
             if warning != self._logged[0] or now_ns >= self._logged[1]:
                 self._logged = warning, now_ns + LOG_AGAIN_NS

@@ -36,6 +36,7 @@ from dynafast.core.health.hint_reports import HintReports
 from dynafast.core.health.monitor import HealthMonitor
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.core.settings.sharing import ClusterSettings
 from dynafast.errors import DynafastError, NotReachedError
 from dynafast.protocol import messages
 from dynafast.protocol.limits import SUSPICION_MAX_MS
@@ -284,6 +285,7 @@ class FailureDetector(BackgroundTask):
             self.runner.component(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.component(Doubt).hear(watch.peer, result, requested_ns)
             self.runner.component(HintReports).hear(watch.peer, result, requested_ns)
+            self.runner.component(ClusterSettings).hear(watch.peer, result.get("settings", 0))
             if "ages" in result:
                 self.runner.component(RegionLag).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
@@ -314,6 +316,8 @@ class FailureDetector(BackgroundTask):
                 response["hinted"] = sorted(self.cluster.replica.hints.pending)
             if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
                 response["pause_gc"] = True
+            if digest := self.runner.component(ClusterSettings).digest:
+                response["settings"] = digest
             if self.cluster.facts.regions and (peer := self.cluster.peers.get(connection.peer)) is not None:
                 response["ages"] = self.runner.component(RegionLag).report(peer)
         else:

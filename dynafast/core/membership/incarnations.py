@@ -26,6 +26,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.entries import FIRST_VERSION, Entry, Start
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.membership.introduction import Introduction
+from dynafast.core.settings.sharing import ClusterSettings
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Status, messages
 from dynafast.storage.interface import Batch
@@ -81,8 +82,8 @@ class Incarnations(BackgroundTask):
             self._serve()
 
     def _serve(self) -> None:
-        """Begin to take requests, unless this node is new, and too few members know it."""
-        if self.runner.component(Introduction).is_done:
+        """Begin to take requests, unless too few members know this new node, or it is still fetching settings."""
+        if self.runner.component(Introduction).is_done and not self.runner.component(ClusterSettings).is_catching_up:
             self.runner.requests.starting = False
 
     def _has_waited(self, now_ns: int) -> bool:

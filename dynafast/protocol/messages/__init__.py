@@ -23,4 +23,5 @@ from dynafast.protocol.messages.membership import *
 from dynafast.protocol.messages.redis import *
 from dynafast.protocol.messages.repair import *
 from dynafast.protocol.messages.scans import *
+from dynafast.protocol.messages.settings import *
 from dynafast.protocol.messages.transfer import *

@@ -58,6 +58,7 @@ class Heartbeat(TimeReport, total=False):
     settled: bool
     hinted: list[NodeId]
     pause_gc: bool
+    settings: UInt
     ages: Map
 
 
