@@ -3,11 +3,13 @@
 import gc
 import signal
 import sys
+from contextlib import closing
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import suites
+from tests.forkserver import Launcher
 from tests.progress import Progress
 from tests.tools import need_compiled_bugs
 
@@ -40,6 +42,15 @@ def _own_state(tmp_path_factory):
         yield
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _forked_commands(pytestconfig):
+    """Nodes and commands are forked from processes that have imported their modules already."""
+    with closing(Launcher()) as launcher:
+        if sys.platform == "linux" and not pytestconfig.option.no_forks:
+            launcher.install()
+        yield
+
+
 def pytest_runtest_setup(item):
     if item.get_closest_marker("compiled_bugs"):
         need_compiled_bugs()
@@ -52,6 +63,7 @@ def pytest_collection_finish():
 
 def pytest_addoption(parser):
     parser.addoption("--suite", choices=suites.NAMES, help="only the tests of one suite: see tests/suites.py")
+    parser.addoption("--no-forks", action="store_true", help="start each process as usual: see tests/forkserver.py")
 
 
 def pytest_configure(config):

@@ -1,7 +1,6 @@
 """Runs ``dynafast dev`` as a process, always on free ports."""
 
 import os
-import signal
 import subprocess
 import sys
 from contextlib import contextmanager, suppress
@@ -52,7 +51,6 @@ def dev(*options):
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     ) as process:
         try:
             yield Running(process)

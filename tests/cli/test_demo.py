@@ -45,14 +45,15 @@ def scratch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def _processes_of(folder: Path) -> list[str]:
-    """Return the command lines that name *folder*."""
+    """Return the command lines of the processes that name *folder*, or log to it."""
     found = []
     for entry in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             line = entry.read_bytes()
-        except FileNotFoundError, ProcessLookupError:
+            log = (entry.parent / "fd/2").readlink()
+        except FileNotFoundError, ProcessLookupError, PermissionError:
             continue
-        if os.fsencode(folder) in line:
+        if os.fsencode(folder) in line or log.is_relative_to(folder):
             found.append(line.replace(b"\0", b" ").decode())
     return found
 
