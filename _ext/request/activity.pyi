@@ -1,10 +1,12 @@
 from collections.abc import Callable
 from typing import final
 
-from dynafast._ext.clock import Clock
-from dynafast._ext.wire.connection import Origin
+from typing_extensions import disjoint_base
 
-__all__ = ["SLOW_LOG_SIZE", "SLOW_US", "Sampler", "SlowLog", "SlowRequest", "user_key"]
+from dynafast._ext.clock import Clock
+from dynafast._ext.wire.connection import Connection, Origin
+
+__all__ = ["SLOW_LOG_SIZE", "SLOW_US", "RequestSampler", "Sampler", "SlowLog", "SlowRequest", "user_key"]
 
 SLOW_US: int
 SLOW_LOG_SIZE: int
@@ -30,11 +32,19 @@ class SlowRequest:
     @property
     def waits(self) -> list[tuple[str, tuple[str, ...], int]]: ...
 
+@disjoint_base
+class Sampler: ...
+
 @final
-class Sampler:
+class RequestSampler(Sampler):
+    def note_size(self, size: int) -> None: ...
+    def add_response(self, conn: Connection, key: bytes, now_ns: int, *, size: int, records: int) -> None: ...
+    def add_batch(
+        self, conn: Connection, key: bytes, now_ns: int, *, writes: bool, size: int, records: int
+    ) -> None: ...
     def count(
-        self, covers: Callable[[str, bytes], bool], now_ns: int
-    ) -> tuple[int, dict[tuple[str, bytes], list[int]], dict[Origin, list[int]]]: ...
+        self, covers: Callable[[str, bytes], bool], prefix_of: Callable[[str, bytes], bytes], now_ns: int
+    ) -> tuple[int, dict[tuple[str, bytes], list[int]], dict[bytes, list[int]], dict[Origin, list[int]]]: ...
 
 @final
 class SlowLog:

@@ -29,7 +29,7 @@ cdef tuple _CAUSES = ("disk", "fsync", "replica", "coordinator", "contention", "
 SLOW_US = SLOW_NS // 1000
 SLOW_LOG_SIZE = ENTRIES_MAX
 
-__all__ = ["SLOW_LOG_SIZE", "SLOW_US", "Sampler", "SlowLog", "SlowRequest", "user_key"]
+__all__ = ["SLOW_LOG_SIZE", "SLOW_US", "RequestSampler", "Sampler", "SlowLog", "SlowRequest", "user_key"]
 
 
 cpdef tuple user_key(bytes stored):
@@ -54,7 +54,11 @@ cdef class Sample:
     cdef bytes key
     cdef Origin origin
     cdef int64_t time_ns
-    cdef int64_t weight             # how many requests it stands for
+    cdef int64_t weight             # how many like it it stands for
+    cdef int64_t size               # bytes of values
+    cdef int64_t records
+    cdef bint is_request            # otherwise it only adds to the cost of a request
+    cdef bint is_batch              # `key` stands for many keys
     cdef bint writes
 
 
@@ -85,6 +89,9 @@ cdef class Sampler:
         self.next = (self.next + 1) % SAMPLES_MAX
         sample.key = _ATOMIC + key if atomic else key
         sample.origin, sample.time_ns, sample.weight, sample.writes = conn.origin, now_ns, weight, writes
+        sample.size = sample.records = 0
+        sample.is_request = True
+        sample.is_batch = False
         return 0
 
     cdef void tick(self, int64_t now_ns) noexcept:
@@ -93,26 +100,86 @@ cdef class Sampler:
             if self.samples and _newest(self).time_ns < now_ns - WINDOW_S * <int64_t>SECOND_NS:
                 self.samples, self.next = [], 0
 
-    def count(self, covers, int64_t now_ns):
+
+@cython.final
+cdef class RequestSampler(Sampler):
+    """The sample of a node's requests for single keys, and a second one of what is rare but costly.
+
+    Scans, batches and large responses have their own sample, so that a flood of small requests cannot hide them.
+    """
+
+    cdef Sampler costly
+
+    def __cinit__(self):
+        self.costly = Sampler()
+
+    cdef void tick(self, int64_t now_ns) noexcept:
+        Sampler.tick(self, now_ns)
+        self.costly.tick(now_ns)
+
+    def note_size(self, int64_t size):
+        """Note the bytes of values in the request of a client that `take` has just sampled."""
+        if self.samples:
+            _newest(self).size = size
+
+    def add_response(
+        self, Connection conn not None, bytes key not None, int64_t now_ns, *, int64_t size, int64_t records
+    ):
+        """Offer what a large response adds to the cost of a request for a stored *key*."""
+        cdef Sample sample = _offer(self.costly, conn, key, False, now_ns, size, records)
+        if sample is not None:
+            sample.is_request = False
+
+    def add_batch(
+        self, Connection conn not None, bytes key not None, int64_t now_ns, *, bint writes, int64_t size,
+        int64_t records,
+    ):
+        """Offer a request for many keys. It counts for the prefixes of the stored *key*, but makes no key hot."""
+        cdef Sample sample = _offer(self.costly, conn, key, writes, now_ns, size, records)
+        if sample is not None:
+            sample.is_batch = True
+
+    def count(self, covers, prefix_of, int64_t now_ns):
         """Estimate the recent requests for the keys whose `user_key` *covers* accepts.
 
         Returns:
-            The milliseconds that they span, and two maps to ``[requests, writes, samples]``: by `user_key`, and by
-            `Origin`.
+            The milliseconds that they span, and three maps to ``[requests, writes, bytes, records, samples]``: by
+            `user_key`, by what *prefix_of* returns for that, and by `Origin`.
         """
         cdef int64_t since_ns = now_ns - WINDOW_S * <int64_t>SECOND_NS
-        cdef dict keys = {}, origins = {}
+        cdef dict keys = {}, prefixes = {}, origins = {}
+        cdef Sampler sampler
         cdef Sample sample
         cdef tuple name
-        if len(self.samples) == SAMPLES_MAX:
-            since_ns = max(since_ns, (<Sample>self.samples[self.next]).time_ns)
-        for sample in self.samples:
+        for sampler in (self, self.costly):
+            if len(sampler.samples) == SAMPLES_MAX:
+                since_ns = max(since_ns, (<Sample>sampler.samples[sampler.next]).time_ns)
+        for sample in self.samples + self.costly.samples:
             if sample.time_ns >= since_ns:
                 name = user_key(sample.key)
                 if covers(*name):
-                    _count(keys, name, sample)
+                    if not sample.is_batch:
+                        _count(keys, name, sample)
+                    _count(prefixes, prefix_of(*name), sample)
                     _count(origins, sample.origin, sample)
-        return max(1, (now_ns - since_ns) // 1_000_000), keys, origins
+        return max(1, (now_ns - since_ns) // 1_000_000), keys, prefixes, origins
+
+
+cdef Sample _offer(
+    Sampler sampler, Connection conn, bytes key, bint writes, int64_t now_ns, int64_t size, int64_t records
+):
+    """Return the sample that *sampler* has taken of a request; None if it has taken none."""
+    cdef Sample sample
+    if conn.role_code != CLIENT:
+        return None
+    sampler.countdown -= 1
+    if sampler.countdown:
+        return None
+    sampler.take(conn, key, False, writes, now_ns)
+    sample = _newest(sampler)
+    sample.size = size
+    sample.records = records
+    return sample
 
 
 cdef inline Sample _newest(Sampler sampler):
@@ -124,11 +191,16 @@ cdef inline int64_t _stride(int64_t taken) noexcept:
 
 
 cdef int _count(dict counts, object name, Sample sample) except -1:
-    cdef list count = counts.setdefault(name, [0, 0, 0])
-    count[0] += sample.weight
+    cdef list count = counts.setdefault(name, [0, 0, 0, 0, 0])
+    if sample.is_request:
+        count[0] += sample.weight
     if sample.writes:
         count[1] += sample.weight
-    count[2] += 1
+    if sample.size:
+        count[2] += sample.weight * sample.size
+    if sample.records:
+        count[3] += sample.weight * sample.records
+    count[4] += 1
     return 0
 
 

@@ -106,10 +106,15 @@ cdef class RangePage(NodeOperation):
         return 0
 
     cdef int respond(self) except -1:
+        cdef bint is_large = self.size + self.entries * ENTRY_SIZE_MAX >= LARGE
         client, self.client = self.client, None
         if client is not None and not client.lost:
             self.table.stats.note(client, RANGING, self.arrived_ns)
-            client.changed(self.client_id, self, self.size + self.entries * ENTRY_SIZE_MAX >= LARGE)
+            if is_large:
+                self.table.sampler.add_response(
+                    client, self.span.key, self.table.now_ns, size=0, records=len(self.rows)
+                )
+            client.changed(self.client_id, self, is_large)
         self.memory = None
         return 0
 

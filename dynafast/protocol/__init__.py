@@ -5,6 +5,7 @@
 * `address`: the addresses of nodes.
 * `access`: what a caller may do.
 * `standby`: the role of a cluster.
+* `costs`: what requests cost a node.
 * `backoff`: how long to wait before a retry.
 """
 

@@ -109,6 +109,8 @@ def test_top_fits_80_columns_and_names_the_keys_of_the_gateway(cluster, run, mon
     shown = run("top", "--prefix", "orders").out.decode()
     assert "orders table #17" in shown
     assert max(map(len, shown.splitlines())) <= 80
+    by_prefix = run("top", "--by", "prefix", "--prefix", "orders").out.decode().partition("\nprefix ")[2]
+    assert by_prefix.splitlines()[1].split()[0] == "orders"
     assert (key_label("atomic items", JANITOR_KEY), key_label("items", shard)) == ("gateway janitor", shard.decode())
 
 

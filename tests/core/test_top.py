@@ -1,12 +1,16 @@
 """Each cause of a slow day is planted in virtual time, and the report of ``dynafast top`` must name it."""
 
+from functools import partial
+
 import pytest
 
-from dynafast._ext.keys import item_key
+from dynafast._ext.keys import item_key, items_prefix
 from dynafast._ext.request.activity import SLOW_LOG_SIZE
 from dynafast.client.top import merge
+from dynafast.core.feed.log import FeedLimits
+from dynafast.core.node import Node
 from dynafast.errors import StoreBusyError
-from dynafast.protocol import Op
+from dynafast.protocol import ATOMIC_PREFIX, LOG_START, Op
 from dynafast.protocol.access import NOBODY, Level
 from tests.core.access import Issued, encrypted, made
 from tests.core.harness import MS, Cluster
@@ -60,6 +64,82 @@ def test_a_key_with_a_twentieth_of_the_traffic_is_the_hottest():
     assert found["slow"] == []
     run_ms(cluster, 10_100)
     assert report(cluster)["keys"] == []
+
+
+def by_prefix(pipe, prefix=b"t/"):
+    """Return each prefix with its requests, writes, bytes and records in the last ten seconds, the costliest first."""
+    rows = merge({"node": pipe.ask(Op.TOP, prefix)[2]}, 999)["prefixes"]
+    fields = ("requests_per_s", "writes_per_s", "bytes_per_s", "records_per_s")
+    return {row["prefix"]: tuple(round(10 * row[field]) for field in fields) for row in rows}
+
+
+@pytest.mark.parametrize("way", ["put", "atomic", "resp", "redis"])
+def test_the_tenant_with_large_values_is_blamed_and_not_the_one_with_many_requests(way):
+    cluster = Cluster(4)  # some requests are relayed, and must not count twice
+    pipe, large = cluster.client(0), bytes(1 << 18)
+    redis = RedisPipe(cluster.members[0], all_atomic=way == "redis")
+    for number in range(6):
+        key = b"t/13/%d" % number
+        if way == "put":
+            put(pipe, key, large)
+            pipe.ask(Op.GET, key, None)
+        elif way == "atomic":
+            pipe.ask(Op.CHANGE, key, "set", large, bytes([number + 1]) * 16, {})
+            pipe.ask(Op.CHANGE, key, "get", None, None, {})
+        else:
+            redis.ask(b"SET", key, large)
+            assert redis.ask(b"GET", key) == large
+        for _ in range(10):
+            pipe.ask(Op.GET, b"t/2/small", None)
+        run_ms(cluster, 1000)
+    found = by_prefix(pipe)
+    assert found == {"t/13/": (12, 6, pytest.approx(12 * len(large), rel=0.01), 0), "t/2/": (60, 0, 0, 0)}
+    assert (list(found), list(by_prefix(pipe, b""))) == (["t/13/", "t/2/"], ["t/"])
+    assert report(cluster)["keys"][0]["key"].startswith("t/13/")
+    assert [by_prefix(cluster.client(other)) for other in (1, 2, 3)] == [{}] * 3
+
+
+BULK = {
+    "scan": [Op.SCAN, {"prefix": b"t/13/"}],
+    "scan of items": [Op.SCAN, {"prefix": items_prefix(b"t/13/"), "items": True}],
+    "scan of atomic keys": [Op.SCAN, {"prefix": ATOMIC_PREFIX + b"t/13/"}],
+    "page": [Op.PAGE, b"t/13/", None, None, True, None],
+    "usage": [Op.USAGE, b"t/13/", 0, None],
+    "range": [Op.RANGE, b"t/13/cart", {"limit": 1000}],
+    "states": [Op.STATES, [b"t/13/%d" % number for number in range(100)]],
+    "feed": [Op.FEED, b"t/13/", LOG_START, 0],
+    "apply": [Op.APPLY, [None, 1, 1, None], [[b"t/13/%d" % number, [[b"v", 0]], 0, 0, 0] for number in range(100)]],
+}
+
+
+@pytest.mark.parametrize("kind", [*BULK, "redis scan"])
+def test_a_request_for_many_keys_counts_with_its_records(kind, monkeypatch):
+    monkeypatch.setattr("tests.core.harness.Node", partial(Node, feed=FeedLimits(3_600_000, 1 << 20)))
+    cluster = Cluster(1, replicas=1, r=1, w=1, partitions=1)
+    pipe = cluster.client(0)
+    for number in range(100):
+        put(pipe, b"t/13/%d" % number, b"v")
+        put(pipe, item_key(b"t/13/cart", b"%d" % number), b"v")
+    run_ms(cluster, 10_100)
+    for _ in range(20):
+        pipe.ask(Op.GET, b"t/2/small", None)
+    if kind == "redis scan":
+        RedisPipe(cluster.members[0]).ask(b"SCAN", b"0", b"MATCH", b"t/13/*", b"COUNT", b"1000")
+    else:
+        op, *fields = BULK[kind]
+        if op is Op.APPLY:
+            fields[0] = [None, 1, 1, cluster.members[0].node.cluster.clock.now()]
+        assert pipe.ask(op, *fields)[0] == Op.OK
+    found = by_prefix(pipe)
+    assert list(found) == ["t/13/", "t/2/"]
+    assert found["t/13/"][3] >= 100
+    assert {row["key"] for row in report(cluster)["keys"]} <= {"t/2/small", "t/13/cart"}
+
+
+def test_a_node_of_the_last_release_still_counts_and_is_named():
+    old = {"window_ms": 1000, "requests": 5, "keys": [["ordinary", b"k", 5, 1]], "clients": [], "slow": []}
+    found = merge({"n1": old}, 10)
+    assert (found["outdated"], found["prefixes"], found["keys"][0]["share"]) == (["n1"], [], 1)
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
@@ -162,7 +242,7 @@ def test_the_log_and_the_sample_have_a_fixed_size():
             cluster.step()
     assert len(requests.slow_log.entries) == SLOW_LOG_SIZE
     assert requests.slow_log.entries[-1].key.startswith(b"k49")
-    assert len(requests.sampler.count(lambda *_: True, 0)[1]) == 4096
+    assert len(requests.sampler.count(lambda *_: True, lambda *_: b"", 0)[1]) == 4096
 
 
 def test_a_token_sees_only_names_within_its_prefix():
@@ -178,7 +258,7 @@ def test_a_token_sees_only_names_within_its_prefix():
         cluster.step()
     seen = shop.ask(Op.TOP, b"")[2]
     assert {row[1] for row in seen["keys"]} == {entry["key"] for entry in seen["slow"]} == {b"shop:1", b"shop:2"}
-    assert seen["requests"] == 2
+    assert (seen["requests"], seen["prefixes"]) == (2, [[b"shop:", 2, 2]])
     assert "secret" not in repr((admin.ask(Op.STATUS, None), cluster.members[0].events))
 
     redis = {token: RedisPipe(cluster.members[0]) for token in keys.tokens}

@@ -4,6 +4,7 @@ This node's replica is enough for statistics, so no other node is asked. It is b
 """
 
 from collections.abc import Callable, Generator
+from functools import partial
 from typing import Any
 
 from dynafast._ext.data.atomic import is_atomic_key, register_of
@@ -15,6 +16,7 @@ from dynafast.core.background.conversation import Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, Ops, RequestHandler
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.requests.rights import name_filter
+from dynafast.core.requests.sampling import sample_scan
 from dynafast.errors import BadRequestError, OverloadedError, UnavailableError
 from dynafast.protocol import ATOMIC_PREFIX, messages
 from dynafast.protocol.limits import KEY_MAX
@@ -44,22 +46,27 @@ class Usage(RequestHandler):
             raise BadRequestError("the cursor must be null, or come from a response for the same partition")
         if self._conversations.full:
             raise OverloadedError("too many USAGE requests are in flight", {"retry_after_ms": RETRY_AFTER_MS})
-        self._conversations.respond(connection, id, self._page(covers, request.partition, request.cursor or b""))
+        prefix = max(request.prefix, connection.prefix or b"")
+        sample = partial(sample_scan, self.runner, connection, prefix, size=0)
+        page = self._page(covers, request.partition, request.cursor or b"", sample)
+        self._conversations.respond(connection, id, page)
 
     def _page(
-        self, covers: Callable[[str, bytes], bool], partition: int, after: bytes
+        self, covers: Callable[[str, bytes], bool], partition: int, after: bytes, sample: Callable[..., None]
     ) -> Generator[Step, Any, dict[str, object]]:
         rows: list[list[object]] = []
         cursor = None  # the last place that the caller may know: it must not name a key without the prefix
-        reads = 0
+        reads = records = 0
         while reads < READS_MAX or cursor is None:
             yield Rest()
             if not self.cluster.view.own[partition]:
                 raise UnavailableError(f"this node is not a replica of partition {partition}")
             page = self.cluster.replica.scan(partition, after, READ_COUNT)
             if not page:
-                return {"rows": rows, "cursor": None}
+                cursor = None
+                break
             reads += 1
+            records += len(page)
             now = self.runner.requests.time
             for object_key, record in page:
                 kind, name = user_key(object_key[8:])
@@ -73,6 +80,7 @@ class Usage(RequestHandler):
             after = page[-1][0]
             if after != cursor and not after.startswith(_OF_EMPTY_KEY, 8):  # its further items lack the prefix too
                 after = cursor = after[:8] + b"\xff" * KEY_MAX
+        sample(records=records)
         return {"rows": rows, "cursor": cursor}
 
 

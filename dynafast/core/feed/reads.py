@@ -32,6 +32,7 @@ from dynafast.core.gc.by_key import KeyCollection
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.responses import ABSENT
 from dynafast.core.requests.rights import check_covered
+from dynafast.core.requests.sampling import sample_batch
 from dynafast.errors import (
     DynafastError,
     OverloadedError,
@@ -40,7 +41,7 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
-from dynafast.protocol import messages
+from dynafast.protocol import messages, size_of
 from dynafast.protocol.messages import Confirmations
 
 READS_MAX = 64  # requests at once
@@ -109,6 +110,8 @@ class FeedReads(RequestHandler):
 
         def reply(states: list[State | None]) -> None:
             self._count -= 1
+            size = sum(size_of(state) for state in states if state is not None)
+            sample_batch(self.runner, connection, request.keys, writes=False, size=size)
             losses = self.cluster.membership.losses
             connection.reply(id, {"node": self.cluster.own.id, "states": states, "losses": losses})
 
