@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check install --no-compile
 
 # What the compiled modules are made of. Their C files are made on the way.
-SOURCES := $(wildcard _ext/*.p[xy][dix] _ext/*/*.p[xy][dix] _ext/*/*/*.p[xy][dix])
+SOURCES := $(wildcard _ext/*.p[xy][dix] _ext/*/*.p[xy][dix] _ext/*/*/*.p[xy][dix] dynafast/testing/preload/*.c)
 BENCH_SOURCES := $(wildcard bench/_ext/*.p[xy][dix])
 SANITIZED := build/sanitize
 

@@ -4,6 +4,8 @@
 source by the path through the package. The load generator's codecs for other stores, ``bench/_ext``, are built only in
 a checkout on Linux, and are in no wheel.
 
+On Linux, ``dynafast/testing/preload`` has plain C libraries, with which test clusters slow the disks of their nodes.
+
 On a Python for which ``pyproject.toml`` requires no rocksdict, the modules that only nodes need are left out.
 
 Switches, read from the environment at build time:
@@ -53,6 +55,7 @@ CACHE_MAX_COUNT = 1000  # about 150 MB. The modules that were used longest ago g
 SHARED = (
     "dynafast._ext.shared"  # Cython generates it, with the helper functions that each module would otherwise repeat
 )
+PRELOAD = "dynafast.testing.preload."
 MODULE_WORK = 8000  # an empty module takes as long to compile as so many bytes of source
 LOG_EVERY_S = 30
 
@@ -143,6 +146,8 @@ def inputs_of(extension: Extension) -> list[Path]:
     """Return a module's source, with the headers that it cimports and the files that it includes."""
     if extension.name == SHARED:
         return []
+    if extension.name.startswith(PRELOAD):
+        return list(map(Path, extension.sources))
     return sorted(map(Path, create_dependency_tree(quiet=True).all_dependencies(extension.sources[0])))
 
 
@@ -205,13 +210,17 @@ class CachedBuild(build_ext):
         progress = Progress(work)
         self.force = True  # the fingerprint has decided, not the times of files
 
-        def compile_one(extension: Extension) -> None:
+        def translate(extension: Extension) -> None:
             options = {"include_path": ["."], "annotate": ANNOTATE, "shared_utility_qualified_name": SHARED}
             directives = directives_of(extension)
             (translated,) = translators.submit(
                 cythonize, [extension], force=True, quiet=True, compiler_directives=directives, **options
             ).result()
             extension.sources = translated.sources
+
+        def compile_one(extension: Extension) -> None:
+            if not extension.name.startswith(PRELOAD):
+                translate(extension)
             self.build_extension(extension)
             copy_atomically(Path(self.get_ext_fullpath(extension.name)), kept[extension.name])
             progress.finish(extension.name)
@@ -275,6 +284,11 @@ extensions = [
     for path in sources
     if not PREBUILT and (sys.platform == "linux" or not any(map(path.match, LINUX_ONLY)))
 ]
+if sys.platform == "linux" and not PREBUILT:
+    extensions += [
+        Extension(PRELOAD + path.stem, [path.as_posix()], extra_compile_args=["-O1", "-g0"])
+        for path in sorted(Path(*PRELOAD.split(".")).glob("*.c"))
+    ]
 
 if __name__ == "__main__":  # Cython's worker processes import this file
     setup(ext_modules=extensions, cmdclass={"build_ext": CachedBuild})

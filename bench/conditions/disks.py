@@ -5,20 +5,16 @@ The delay models a cloud's block storage, which takes the same time for a read h
 
 import argparse
 import os
-import struct
-import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import NamedTuple
 
 from bench.load import LoadError
-from bench.machine import compile_c
 from dynafast.testing import Cluster
+from dynafast.testing.disk import DelayedReads
 
 EVICT_S = 0.5
-_SHARED = struct.Struct("4q")  # as in delayed_reads.c
 
 
 class Reads(NamedTuple):
@@ -34,40 +30,44 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("the disk of a new cluster")
     group.add_argument("--memory", type=int, metavar="MIB", help="the memory budget of each node")
     group.add_argument("--evict", action="store_true", help=f"evict data files from the page cache every {EVICT_S} s")
-    group.add_argument("--read-delay", type=float, default=0, metavar="MS", help="delay each read; needs a C compiler")
+    group.add_argument("--read-delay", type=float, default=0, metavar="MS", help="delay each read")
 
 
 class Disks:
     """The disks of a cluster. They behave as usual outside of `cold`, so that filling them is quick."""
 
-    def __init__(self, directory: Path, shared: Path, *, evict: bool, delay_ms: float) -> None:
-        self._directory = directory
-        self._shared = shared
+    def __init__(self, cluster: Cluster, *, evict: bool, delay_ms: float) -> None:
+        self._directory = cluster.folder
+        self._delayed = cluster.nodes if delay_ms else []
         self._evict = evict
-        self._delay_ns = round(delay_ms * 1e6)
+        self._delay_s = delay_ms / 1000
+        self._before = self._counts()
 
     @contextmanager
     def cold(self) -> Iterator[None]:
         """Evict and delay during a ``with`` statement."""
         stop = threading.Event()
         evicting = threading.Thread(target=self._evict_until, args=[stop])
-        self._write(_SHARED.pack(self._delay_ns, 0, 0, 0))
+        self._before = self._counts()
+        for node in self._delayed:
+            node.slow_disk(0, read_s=self._delay_s)
         evicting.start()
         try:
             yield
         finally:
             stop.set()
             evicting.join()
-            self._write(struct.pack("q", 0))  # the counts stay
+            for node in self._delayed:
+                node.heal_disk()
 
     def reads(self) -> Reads:
         """Return the reads that the last `cold` has delayed."""
-        _, total, in_loop, depths = _SHARED.unpack(self._shared.read_bytes())
+        total, in_loop, depths = (now - before for now, before in zip(self._counts(), self._before, strict=True))
         return Reads(total, in_loop, depths / max(total, 1))
 
-    def _write(self, data: bytes) -> None:
-        with self._shared.open("r+b") as file:  # nodes have mapped the file, so it must not be truncated
-            file.write(data)
+    def _counts(self) -> list[int]:
+        each = [node._disk.reads() for node in self._delayed if node._disk is not None]
+        return [sum(column) for column in zip(DelayedReads(0, 0, 0), *each, strict=True)]
 
     def _evict_until(self, stop: threading.Event) -> None:
         while self._evict and not stop.is_set():
@@ -82,12 +82,6 @@ def running(cluster: Cluster, *, evict: bool = False, delay_ms: float = 0) -> It
     """Run *cluster* during a ``with`` statement, and yield its disks. Raises LoadError."""
     if not 0 <= delay_ms <= 1000:
         raise LoadError(f"--read-delay must be in 0..1000 ms, got {delay_ms:g}")
-    with tempfile.TemporaryDirectory() as top:
-        shared, library = Path(top, "shared"), Path(top, "delayed_reads.so")
-        shared.write_bytes(bytes(_SHARED.size))
-        if delay_ms:
-            compile_c(Path(__file__).with_name("delayed_reads.c"), library, "-shared", "-fPIC")
-            preloaded = f"{os.environ.get('LD_PRELOAD', '')} {library}"
-            cluster.command = ("env", f"LD_PRELOAD={preloaded}", f"DELAYED_READS={shared}", *cluster.command)
-        with cluster:
-            yield Disks(cluster.folder, shared, evict=evict, delay_ms=delay_ms)
+    cluster._has_slow_disks = bool(delay_ms)
+    with cluster:
+        yield Disks(cluster, evict=evict, delay_ms=delay_ms)

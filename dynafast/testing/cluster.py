@@ -18,9 +18,11 @@ from dynafast.client.maps.options import Quorums
 from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
 from dynafast.system.files import private
+from dynafast.testing.disk import LIBRARY, SlowDisk
 from dynafast.testing.network import Group, Network, as_nodes, numbered, place_of
 from dynafast.testing.processes import ClusterError, Gateway, Node, Server, serve_command
 from dynafast.testing.reaper import Reaper, signals_delayed
+from dynafast.testing.relay import CONTROL
 
 POLL_S = 0.02
 DELAY_MAX_S = 10.0
@@ -43,6 +45,9 @@ class Cluster:
         keys: whether the nodes use TLS, so that all connections are encrypted and clients need a token.
         network_faults: whether `split` and `delay` work. The nodes then reach each other through a relay process, which
             needs no root, but slows them down.
+        client_faults: whether `cut_off` can part a node from its clients. It implies *network_faults*, and puts the
+            relay in front of each node's address and Redis ports. Nodes then cannot have workers.
+        disk_faults: whether `Node.slow_disk` works, which needs Linux.
         regions: the names of two or three regions, which the nodes join in turns. N, R and W then apply to each.
         primary: the one of them in which atomic keys vote, and which gets the first node; None: all regions vote.
 
@@ -69,6 +74,8 @@ class Cluster:
         folder: Path | None = None,
         keys: bool = False,
         network_faults: bool = False,
+        client_faults: bool = False,
+        disk_faults: bool = False,
         regions: Sequence[str] = (),
         primary: str | None = None,
     ) -> None:
@@ -96,7 +103,9 @@ class Cluster:
         self.authority: Any = None  # of a type whose module only clusters with keys need
         self._token = ""
         self._reaper: Reaper | None = None
-        self._has_network = network_faults
+        self._has_network = network_faults or client_faults
+        self._has_fronts = client_faults
+        self._has_slow_disks = disk_faults
         self._network: Network | None = None
 
     def __enter__(self) -> Self:
@@ -193,7 +202,11 @@ class Cluster:
         return client
 
     def _client_of(self, addresses: Sequence[str], **options: Any) -> Client:
-        return self._new_client(Client, addresses, **options)
+        """Return a client for the cluster's own requests, which no fault of the network applies to."""
+        client = self._new_client(Client, addresses, **options)
+        if self._has_fronts:
+            client._core.route = self._relayed().route(CONTROL)
+        return client
 
     def _new_client[ClientT: (Client, dynafast.AsyncClient)](
         self, kind: type[ClientT], addresses: Sequence[str], *, token: str | None = None, **options: Any
@@ -218,6 +231,27 @@ class Cluster:
         if wait:
             self._wait("the split was not noticed", partial(self._unaware, network.sides))
 
+    def cut_off(self, nodes: Group, *, peers: bool = True, clients: bool = True, wait: bool = True) -> None:
+        """Cut a node or a list of nodes off from their *peers*, their *clients* or both, until `heal`.
+
+        It replaces any earlier cut or split, and *wait* is as for `split`. Cutting *clients* off needs *client_faults*.
+        It applies to all of them, including gateways and Redis clients.
+
+        Raises:
+            ClusterError: the arguments are wrong, or the nodes have not noticed within `start_timeout_s` seconds.
+        """
+        if not (peers or clients):
+            raise ClusterError("that cuts nothing: leave peers or clients true, or call heal()")
+        if clients and not self._has_fronts:
+            raise ClusterError("clients reach these nodes directly: create the cluster with client_faults=True")
+        network = self._relayed()
+        cut = as_nodes(nodes, self.nodes)
+        network.sides = numbered([cut], self.nodes) if peers else {}
+        network.hidden = [place_of(node) for node in cut] if clients else []
+        network.apply(self._places())
+        if wait and peers:
+            self._wait("the cut was not noticed", partial(self._unaware, network.sides))
+
     def delay(self, seconds: float, *groups: Group) -> None:
         """Let bytes take so many *seconds* each way between groups of nodes, in place of any earlier delay.
 
@@ -230,9 +264,10 @@ class Cluster:
         network.apply(self._places())
 
     def heal(self, *, wait: bool = True) -> None:
-        """End the split and the delay. With *wait*, do as `wait_until_up`; `wait_until_clean` waits for the data."""
+        """End the split, cut and delay. With *wait*, do as `wait_until_up`; `wait_until_clean` waits for the data."""
         network = self._relayed()
         network.sides, network.regions = {}, {}
+        network.hidden = []
         network.apply({})
         if wait:
             self.wait_until_up()
@@ -393,6 +428,8 @@ class Cluster:
     def _start(self) -> None:
         if self._folder is not None:
             raise ClusterError("the cluster is already running")
+        if self._has_slow_disks and not LIBRARY.exists():
+            raise ClusterError(f"disk_faults needs Linux, where the package's build makes {LIBRARY}")
         with signals_delayed():
             self._folder = self._kept or Path(tempfile.mkdtemp(prefix="dynafast-"))
             self._reaper = Reaper(None if self._kept else self._folder)
@@ -436,6 +473,11 @@ class Cluster:
         node = Node(self, name, [*self._common, *options, *seeds], folder=folder)
         if self._network is not None:
             node._variables = self._network.variables(node)
+        if self._has_fronts:
+            self._relayed().put_in_front(node)
+        if self._has_slow_disks:
+            node._disk = SlowDisk(node._log_path.with_name("delays"))
+            node._variables |= node._disk.variables()
         self.nodes.append(node)
         self._started.append(node)
         return node

@@ -9,11 +9,13 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from dynafast.protocol.address import RELAY_VARIABLE, parse_address
+from dynafast.testing.ports import HOST, Claims
 from dynafast.testing.processes import ClusterError, Node
 
 Group = Node | Iterable[Node]
 
 ROUTE_S = 30.0  # for the relay to name a port
+OWN_ADDRESSES = ("--listen", "--advertise", "--workers")
 
 
 def place_of(node: Node) -> str:
@@ -44,9 +46,13 @@ def numbered(groups: Sequence[Group], known: Sequence[Node]) -> dict[str, int]:
 
 
 class Route:
-    """Tells a client at a *place* where to dial each node. It asks the relay's *port*, so it works in any process."""
+    """Tells a client at a *place* where to dial each node. It asks the relay's *port*, so it works in any process.
 
-    def __init__(self, port: int, place: str) -> None:
+    With the *request* ``front``, it gives the fronts of the node at that place instead.
+    """
+
+    def __init__(self, port: int, place: str, request: str = "route") -> None:
+        self._request = request
         self._port = port
         self._place = place
         self._known: dict[str, str] = {}
@@ -56,7 +62,7 @@ class Route:
         if address not in self._known:
             host, port = parse_address(address)
             with socket.create_connection(("127.0.0.1", self._port), ROUTE_S) as relay, relay.makefile() as lines:
-                relay.sendall(f"{self._place} {host} {port} route\n".encode())
+                relay.sendall(f"{self._place} {host} {port} {self._request}\n".encode())
                 self._known[address] = f"127.0.0.1:{int(lines.readline())}"
         return self._known[address]
 
@@ -66,15 +72,18 @@ class Network:
 
     Attributes:
         sides, regions: the groups between which nothing flows, and between which bytes take *delay_s*.
+        hidden: the places that no client reaches.
         was_disturbed: whether there has ever been a fault.
     """
 
     def __init__(self) -> None:
         self.sides: dict[str, int] = {}
         self.regions: dict[str, int] = {}
+        self.hidden: list[str] = []
         self.delay_s = 0.0
         self.was_disturbed = False
         self._lock = threading.Lock()
+        self._claims = Claims()
         self.process = subprocess.Popen(  # noqa: S603 - a fixed program
             [sys.executable, "-I", "-S", str(Path(__file__).with_name("relay.py"))],
             stdin=subprocess.PIPE,
@@ -88,10 +97,20 @@ class Network:
         """End the process."""
         with self.process:
             self.process.kill()
+        self._claims.release()
 
     def variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that make a node dial its peers through the relay."""
         return {RELAY_VARIABLE: f"{self._port} {place_of(node)}"}
+
+    def put_in_front(self, node: Node) -> None:
+        """Let all clients of a new node reach it through the relay. Raises ClusterError if its options prevent that."""
+        for option in map(str, node.options):
+            if option.startswith(OWN_ADDRESSES):
+                raise ClusterError(f"client_faults gives each node one port of its own: leave out {option}")
+        listen = f"{HOST}:{self._claims.claim()}"
+        node._front_of = Route(self._port, place_of(node), "front")
+        node._addressing = ("--listen", listen, "--advertise", node._front_of(listen))
 
     def route(self, place: str) -> Route:
         """Return the route of a client at a *place*."""
@@ -101,7 +120,8 @@ class Network:
         """Put the faults into effect. *places* has the place of each address."""
         self.was_disturbed = True
         ports = {str(parse_address(address).port): place for address, place in places.items()}
-        self._ask({"places": ports, "sides": self.sides, "regions": self.regions, "delay_s": self.delay_s})
+        faults = {"sides": self.sides, "hidden": self.hidden, "regions": self.regions, "delay_s": self.delay_s}
+        self._ask({"places": ports, **faults})
 
     def crossed_bytes(self) -> int:
         """Return how many bytes have passed between the groups of a delay, in both directions."""

@@ -7,16 +7,18 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
 from dynafast.errors import DynafastError
 from dynafast.system.children import python_command
 from dynafast.system.node_python import node_command
+from dynafast.testing.disk import SlowDisk
 from dynafast.testing.reaper import signals_delayed
 
 STOP_TIMEOUT_S = 15.0
+DISK_DELAY_MAX_S = 10.0
 LAST_WORDS_LINES = 20
 OWN_SERVE = (*python_command("dynafast"), "serve")
 
@@ -227,6 +229,31 @@ class Node(Server):
         self.redis: str | None = None
         self.resp: str | None = None
         self.command = cluster.command
+        self._disk: SlowDisk | None = None
+        self._addressing: tuple[str, ...] = ()  # options that put the relay in front of the node
+        self._front_of: Callable[[str], str] = str  # returns the address at which clients reach one of its ports
+
+    def slow_disk(self, seconds: float, *, read_s: float = 0.0) -> None:
+        """Let each fsync take so many *seconds* longer, and each read of a block *read_s*, until `heal_disk`.
+
+        It needs *disk_faults*, and lasts through restarts.
+
+        Raises:
+            ClusterError: the cluster lacks that option, or a delay is not from 0 to 10 seconds.
+        """
+        if self._disk is None:
+            raise ClusterError("this cluster's disks cannot be slowed: create it with disk_faults=True")
+        for delay_s in (seconds, read_s):
+            if not 0 <= delay_s <= DISK_DELAY_MAX_S:
+                raise ClusterError(f"a disk's delay must be from 0 to {DISK_DELAY_MAX_S:g} seconds, got {delay_s}")
+        if self.address and not self._disk.is_attached:
+            raise self._error("has not loaded the library that slows its disk: its command must keep LD_PRELOAD")
+        self._signalled = True
+        self._disk.delay(seconds, read_s)
+
+    def heal_disk(self) -> None:
+        """End `slow_disk`. An fsync that has begun still takes its time."""
+        self.slow_disk(0)
 
     def wipe(self) -> None:
         """Delete all data of the node, as if its disk were lost. Raises `ClusterError` if the node runs."""
@@ -246,12 +273,12 @@ class Node(Server):
         return list(self.command)
 
     def _own_options(self) -> list[str]:
-        return ["--data", str(self.folder / "data"), "--name", self.name, *super()._own_options()]
+        return ["--data", str(self.folder / "data"), "--name", self.name, *super()._own_options(), *self._addressing]
 
     def _hear(self, words: list[str]) -> None:
         self.address = words[2]
         told = dict(word.partition("=")[::2] for word in words[3:])
-        self.redis, self.resp = told.get("redis"), told.get("resp")
+        self.redis, self.resp = (self._front_of(told[name]) if name in told else None for name in ("redis", "resp"))
 
 
 class Gateway(Server):

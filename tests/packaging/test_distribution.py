@@ -121,6 +121,7 @@ def test_wheel_holds_compiled_modules_stubs_and_type_marker(wheel: Path) -> None
         names = set(archive.namelist())
     compiled = {name.split(".")[0] for name in names if name.endswith(".so")}
     compiled.remove("dynafast/_ext/shared")  # Cython generates it
+    compiled.remove("dynafast/testing/preload/slow_disk")
     assert compiled == {f"dynafast/{path.relative_to(ROOT).with_suffix('')}" for path in (ROOT / "_ext").rglob("*.pyx")}
     assert "dynafast/py.typed" in names
     internal = {name for name in compiled if re.search("/request/(?!coordinator|view)", name)}  # have no Python callers
@@ -190,4 +191,4 @@ def test_wheel_runs_the_guide_to_benchmarks(home: Path, tmp_path: Path, *, tls: 
         _copy_distribution(found, tmp_path)
     tests = tests.replace("rate=200, seconds=5, events={2:", "rate=50, seconds=1, events={0.4:")
     (tmp_path / "test_sla.py").write_text(f"import pytest\npytestmark = pytest.mark.dynafast(keys={tls})\n{tests}")
-    assert "2 passed" in _call("python", "-m", "pytest", "test_sla.py", cwd=tmp_path, path=home / "bin")
+    assert "3 passed" in _call("python", "-m", "pytest", "test_sla.py", cwd=tmp_path, path=home / "bin")
