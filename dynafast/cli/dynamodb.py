@@ -8,6 +8,7 @@ from click.core import ParameterSource
 
 from dynafast.cli.addresses import check_nodes
 from dynafast.cli.http import needing, server_options
+from dynafast.cli.server_imports import importing_a_server
 from dynafast.protocol.address import Address
 from dynafast.security.tokens import read_token
 
@@ -90,7 +91,7 @@ def dynamodb(
                 raise click.UsageError(f"--data starts a node of its own, and --{name} is for a cluster: choose one")
         ca = token = None  # the environment describes some other cluster
     check_nodes("--at", at)
-    with needing("botocore httptools lark orjson uvloop"):
+    with needing("botocore httptools lark orjson uvloop"), importing_a_server():
         from dynafast.cli.gateway import Settings, run
         from dynafast.dynamodb.requests.provided import BACKUPS, ENCRYPTION
     from dynafast.http.listener import Listener

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from dynafast.cli.main import Exit
+from dynafast.cli.server_imports import importing_a_server
 from dynafast.config import OPTIONS, Settings, default_of, load
 from dynafast.errors import RefusedError
 
@@ -58,12 +59,14 @@ def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) 
 
 def _serve(settings: Settings) -> None:
     if settings.node.workers is not None:
-        from dynafast.net.workers import supervise  # here: --help and a bad setting need not wait for trio
+        with importing_a_server():
+            from dynafast.net.workers import supervise  # here: --help and a bad setting need not wait for trio
 
         supervise(settings)
         return
-    from dynafast.net.roster import refuse_workers_folder
-    from dynafast.net.server import run  # here: nor need they wait for RocksDB
+    with importing_a_server():
+        from dynafast.net.roster import refuse_workers_folder
+        from dynafast.net.server import run  # here: nor need they wait for RocksDB
 
     refuse_workers_folder(settings.node.data)
     run(settings)
@@ -79,6 +82,7 @@ def init(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -
     created only in this way, so a node whose disk is not mounted cannot. It refuses if a node of --join responds.
     """
     settings = load(flags, environ=os.environ, file=config)
-    from dynafast.net.creation import initialise  # here: --help and a bad setting need not wait for RocksDB
+    with importing_a_server():
+        from dynafast.net.creation import initialise  # here: --help and a bad setting need not wait for RocksDB
 
     click.echo(f"created cluster {initialise(settings).hex()}")

@@ -18,6 +18,7 @@ from functools import partial
 import click
 
 from dynafast.cli.main import exit_status
+from dynafast.cli.server_imports import importing_a_server
 from dynafast.config import Settings
 from dynafast.errors import DynafastError, RefusedError, RequestError, StoreError
 
@@ -38,7 +39,8 @@ def worker(ctx: click.Context, *, name: str, gateway: bool) -> None:
     except ValueError:
         raise click.UsageError("this command is internal: use dynafast serve --workers") from None
     threading.Thread(target=_follow_supervisor, args=(sys.stdin.fileno(), warnings), daemon=True).start()
-    import structlog  # here, as in serve: --help need not wait for these imports
+    with importing_a_server():
+        import structlog  # here, as in serve: --help need not wait for these imports
 
     structlog.contextvars.bind_contextvars(worker=name)
     try:
@@ -57,15 +59,17 @@ def worker(ctx: click.Context, *, name: str, gateway: bool) -> None:
 
 
 def _gateway(line: str) -> Callable[[], None]:
-    from dynafast.cli import gateway
+    with importing_a_server():
+        from dynafast.cli import gateway
 
     return partial(gateway.run_worker, gateway.Settings.from_json(line))
 
 
 def _run_node(settings: Settings, warnings: list[str]) -> None:
-    from dynafast.net.server import run
-    from dynafast.net.supervisor_messages import Supervision
-    from dynafast.net.workers import LEFT
+    with importing_a_server():
+        from dynafast.net.server import run
+        from dynafast.net.supervisor_messages import Supervision
+        from dynafast.net.workers import LEFT
 
     run(settings, Supervision(partial(click.echo, LEFT), warnings))
 

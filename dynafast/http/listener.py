@@ -10,8 +10,6 @@ from typing import Self
 
 from dynafast.errors import ConfigError
 from dynafast.protocol.address import Address, is_loopback
-from dynafast.security.authority import NODE_CERTIFICATE, NODE_KEY
-from dynafast.security.bundle import read_bundle
 from dynafast.system.keepalive import keep_alive
 
 EXPIRY_METRIC = "dynafast_https_certificate_expiry_seconds"
@@ -113,6 +111,10 @@ def _load(certs: Path) -> tuple[ssl.SSLContext, float | None]:
 
     A failed load into a context that is in use could leave it with a certificate but no key.
     """
+    # These load cryptography, which a server without TLS does not need.
+    from dynafast.security.authority import NODE_CERTIFICATE, NODE_KEY
+    from dynafast.security.bundle import read_bundle
+
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certs / NODE_CERTIFICATE, certs / NODE_KEY)
     try:

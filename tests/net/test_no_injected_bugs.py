@@ -50,7 +50,7 @@ def test_serve_has_no_flag_of_the_simulator(flag, tmp_path, capsys):
     assert flag in capsys.readouterr().err
 
 
-def test_a_node_never_loads_the_simulator(tmp_path, monkeypatch):
+def test_a_node_loads_neither_the_simulator_nor_packages_that_it_does_not_use(tmp_path, monkeypatch):
     names = ",".join(known_bugs())
     for variable in ("BUG", "BUGS", "INJECTED_BUGS", "BROKEN_RULES", "DEBUG"):
         monkeypatch.setenv(f"DYNAFAST_{variable}", names)
@@ -62,4 +62,4 @@ def test_a_node_never_loads_the_simulator(tmp_path, monkeypatch):
         client.status()
     loaded = (tmp_path / "modules").read_text().split()
     assert {"dynafast.net.server", "dynafast._ext.invariants"} <= set(loaded)
-    assert [name for name in loaded if name.startswith("dynafast.sim")] == []
+    assert [name for name in loaded if name.startswith(("dynafast.sim", "rich", "pygments", "cryptography"))] == []
