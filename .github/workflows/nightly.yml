@@ -18,6 +18,8 @@ jobs:
         if: ${{ !cancelled() }}
       - run: make test-reach
         if: ${{ !cancelled() }}
+      - run: make build && LEAK_OPERATIONS=1000000 .venv/bin/python -m pytest tests/ext -k leak_nothing
+        if: ${{ !cancelled() }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
