@@ -13,6 +13,7 @@ from dynafast.errors import DynafastError
 from dynafast.testing import Cluster
 
 DEADLINE_S = 30.0
+LOOK_MAX_S = 0.2  # between two looks at a condition
 PAUSE_S = 0.004  # between two turns of a worker: nodes and writers share the cores of one machine
 REGISTERS = 40  # keys of one worker that are read, changed and written again
 
@@ -20,12 +21,16 @@ REGISTERS = 40  # keys of one worker that are read, changed and written again
 def eventually(
     condition: Callable[[], bool], what: str, *, within_s: float = DEADLINE_S, every_s: float = 0.02
 ) -> None:
-    """Wait until a condition holds; fail with *what* when it does not come."""
-    deadline = time.monotonic() + within_s
+    """Wait until a condition holds; fail with *what* when it does not come.
+
+    The longer it takes, the less often this looks, since most conditions cost the nodes some work.
+    """
+    began = time.monotonic()
     pause = threading.Event()
     while not condition():
-        assert time.monotonic() < deadline, f"not within {within_s:.0f} s: {what}"
-        pause.wait(every_s)
+        waited_s = time.monotonic() - began
+        assert waited_s < within_s, f"not within {within_s:.0f} s: {what}"
+        pause.wait(max(every_s, min(waited_s / 20, LOOK_MAX_S)))
 
 
 def free_address() -> str:

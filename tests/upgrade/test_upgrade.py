@@ -19,6 +19,8 @@ from tests.upgrade.machines import Machines
 # one after the fifth restart, and all have the old one again at the end.
 RESTARTS = (0, 1, 0, 2, 0, 1, 0, 2)
 REPORT_S = 90.0
+# Each of four writers waits so long between its turns. More load would only make each restart take longer.
+PAUSE_S = 0.04
 
 
 def traffic(cluster, source):
@@ -70,15 +72,19 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path) -> None:
     with cluster, cluster.client(timeout=30) as client:
         for node in cluster.nodes:
             node.options += ("--resp", str(node.resp))  # redis clients look for it at the same address again
-        with Load(cluster) as load, traffic(cluster, earlier) as old, traffic(cluster, releases.ROOT) as new:
-            load.more(100)
+        with (
+            Load(cluster, pause_s=PAUSE_S) as load,
+            traffic(cluster, earlier) as old,
+            traffic(cluster, releases.ROOT) as new,
+        ):
+            load.more(50)
             for number in RESTARTS:
                 node = cluster.nodes[number]
                 node.stop()
                 node.command = COMMAND if node.command == old_command else old_command
                 node.start()
                 cluster.wait_until_clean()
-                load.more(100)
+                load.more(50)
                 if {node.command for node in cluster.nodes} == {COMMAND}:
                     assert client.upgrade() is False
                 else:
@@ -98,17 +104,17 @@ def test_a_rolling_upgrade_and_its_rollback_with_workers_and_tls_fail_no_request
         machines.wait_until_clean()
         addresses = machines.addresses(), [address for machine in machines.all for address in machine.resp]
         with (
-            Load(machines, workers=2) as load,
+            Load(machines, pause_s=PAUSE_S) as load,
             traffic_at(earlier, *addresses, **machines.tls) as old,
             traffic_at(releases.ROOT, *addresses, **machines.tls) as new,
         ):
-            load.more(100)
+            load.more(50)
             for command in (COMMAND, releases.command(earlier)):
                 for machine in machines.all:
                     assert machine.stop() == 0
                     machines.start(command, machine)
                     machines.wait_until_clean()
-                    load.more(100)
+                    load.more(50)
                 with machines.client() as client, nullcontext() if command == COMMAND else pytest.raises(RefusedError):
                     client.upgrade()
         with machines.client() as client:

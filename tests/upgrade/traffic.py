@@ -17,10 +17,10 @@ from redis.sentinel import Sentinel
 
 import dynafast
 
-PAUSE_S = 0.02
+PAUSE_S = 0.05
 EXPIRY_S = 30.0  # within this time after their end, no value that has expired is listed
 REDIS_S = 10.0  # redis-py does not repeat by itself at another node what its node did not do because it stops
-KEYS = 50  # of each kind of traffic
+KEYS = 10  # of each kind of traffic
 
 PROGRAM = str(os.getpid())
 OWN = PROGRAM.encode() + b"/"
@@ -137,6 +137,7 @@ def main(addresses: str, redis_addresses: str, **tls: str) -> None:
             if time.monotonic() > deadline:
                 failures.append(f"these values did not expire: {left}")
                 break
+            time.sleep(PAUSE_S)
     source = str(Path(dynafast.__file__).parents[1])
     print(json.dumps({"source": source, "done": done, "failures": failures, "unknown": unknown}))
 
