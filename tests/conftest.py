@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import suites
-from tests.forkserver import Launcher
+from tests.forkserver import USUAL_START, Launcher
 from tests.progress import Progress
 from tests.tools import need_compiled_bugs
 
@@ -49,6 +49,12 @@ def _forked_commands(pytestconfig):
         if sys.platform == "linux" and not pytestconfig.option.no_forks:
             launcher.install()
         yield
+
+
+@pytest.fixture
+def unforked(monkeypatch):
+    """Start processes as usual, as a test of their memory must."""
+    monkeypatch.setattr("subprocess.Popen._execute_child", USUAL_START)
 
 
 def pytest_runtest_setup(item):

@@ -31,11 +31,11 @@ from typing import NamedTuple
 CHECKOUT = str(Path(__file__).parents[1])
 
 # What the server of a command imports. A process imports the rest itself.
-_NODE = "cli.serve cli.worker net.server net.workers net.creation"
+_NODE = "cli.serve cli.worker net.server net.workers net.creation net.reactor security.credentials"
 MODULES = {
     **dict.fromkeys(("serve", "init", "worker", "dev", "demo"), _NODE),
-    "dynamodb": "cli.dynamodb cli.gateway",
-    "web": "cli.web http.server web.app web.connections",
+    "dynamodb": "cli.dynamodb cli.gateway security.authority",
+    "web": "cli.web http.server web.app web.connections security.authority",
 }
 OTHER_MODULES = "cli.data cli.inspect cli.members cli.listing cli.standby cli.backups.commands cli.backups.restore"
 
@@ -55,8 +55,8 @@ PR_SET_CHILD_SUBREAPER = 36
 MESSAGE_MAX = 1 << 18
 FILES_MAX = 64
 
-_execute_child = subprocess.Popen._execute_child
-_PARAMETERS = inspect.signature(_execute_child)
+USUAL_START = subprocess.Popen._execute_child
+_PARAMETERS = inspect.signature(USUAL_START)
 
 
 class Command(NamedTuple):
@@ -143,12 +143,12 @@ class Launcher:
             options = _PARAMETERS.bind(*arguments).arguments
             command = parse(options) if os.getpid() == self._owner else None
             if command is None or not self._fork(command, options):
-                _execute_child(*arguments)
+                USUAL_START(*arguments)
 
         subprocess.Popen._execute_child = execute_child
 
     def close(self):
-        subprocess.Popen._execute_child = _execute_child
+        subprocess.Popen._execute_child = USUAL_START
         for server in filter(None, self._servers.values()):
             server.channel.close()
         for process in self._processes:

@@ -8,6 +8,7 @@ import pytest
 from bench.cost.footprint import AIMS, run, tables
 
 
+@pytest.mark.usefixtures("unforked")
 def test_footprint_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "found.json"
     assert run(["--megabytes", "1", "--json", str(file)]) == 0
