@@ -40,7 +40,10 @@ MODULES = {
 OTHER_MODULES = "cli.data cli.inspect cli.members cli.listing cli.standby cli.backups.commands cli.backups.restore"
 
 # The interpreter or the C library reads variables with these prefixes at its start, so they need another server.
-READ_AT_START = ("PYTHON", "LANG", "LC_", "MALLOC_", "TZ")
+READ_AT_START = ("PYTHON", "LANG", "LC_", "LD_", "MALLOC_", "TZ")
+
+# Other preloaded libraries read their settings as they are loaded, so their processes start as usual.
+FORKED_LIBRARIES = ("", "resolver.so")
 
 # With any other values of these arguments of `Popen`, a process starts as usual.
 USUAL_OPTIONS = {
@@ -102,8 +105,10 @@ def parse(options):
     is_safe = words[1:2] == ["-P"]
     if is_safe:
         del words[1]
-    # The simulator runs in copies of the package too, and a preloaded library may read any variable.
-    if words[1:3] != ["-m", "dynafast"] or words[3:4] == ["sim"] or "LD_PRELOAD" in variables:
+    # The simulator also runs in patched copies of the package.
+    if words[1:3] != ["-m", "dynafast"] or words[3:4] == ["sim"]:
+        return None
+    if os.path.basename(variables.get("LD_PRELOAD", "")) not in FORKED_LIBRARIES:
         return None
     directory = os.path.abspath(options["cwd"] or ".")
     if not (os.path.isabs(words[0]) and os.path.isdir(directory)):

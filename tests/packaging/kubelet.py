@@ -26,6 +26,7 @@ from tests.tools import need
 Json = dict[str, Any]
 
 DEADLINE_S = 180.0
+SMALL_CLUSTER = {"DYNAFAST_PARTITIONS": "16"}  # each replaced pod takes over its share of them
 IMAGE_VARIABLES = dict(
     item.split("=", 1)
     for line in re.findall(r"^ENV (.+)$", (PACKAGING / "Containerfile").read_text(), re.M)
@@ -75,7 +76,7 @@ class Pod:
         (self.container,) = self.spec["containers"]
         self.mounts = {mount["mountPath"]: self._volume(mount["name"]) for mount in self.container["volumeMounts"]}
         self.log = kubelet.root / f"{name}-{len(kubelet.pods)}.log"
-        self.variables = dict(IMAGE_VARIABLES)
+        self.variables = IMAGE_VARIABLES | SMALL_CLUSTER
         for source in self.container.get("envFrom", []):
             self.variables |= kubelet.objects[f"ConfigMap/{source['configMapRef']['name']}"]["data"]
         fields = {"metadata.name": name, "metadata.namespace": owner["metadata"]["namespace"]}
