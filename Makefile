@@ -61,9 +61,11 @@ demo: $(VENV)/built
 	@$(BIN)/dynafast demo
 
 PYTEST := $(BIN)/python -m pytest --quiet --override-ini console_output_style=classic
-# A file's tests stay together, since they may share a cluster. Many tests wait for real nodes, so it takes three
-# workers to keep two cores busy.
-BY_FILE := --numprocesses 3 --dist loadfile --no-loadscope-reorder
+# A file's tests stay together, since they may share a cluster. Many tests wait for real nodes, so it takes more
+# workers than cores to keep two cores busy.
+WORKERS := 3
+test-real: WORKERS := 4
+BY_FILE = --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Tests in virtual time share nothing, and never wait.
 BY_TEST := --numprocesses 2 --dist worksteal
 

@@ -78,8 +78,8 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """The other suites do not even import the slow files, which need more packages."""
-    if config.option.suite in suites.ENTRIES and not suites.has_tests(config.option.suite, collection_path):
+    """A suite does not even import the files of others, which takes time and may need more packages."""
+    if not suites.may_have_tests(config.option.suite, collection_path):
         return True
     return None
 
@@ -88,5 +88,4 @@ def pytest_ignore_collect(collection_path, config):
 def pytest_collection_modifyitems(config, items):
     if config.option.suite is not None:
         items[:] = [item for item in items if suites.suite_of(item) == config.option.suite]
-        # Short files come last, so that the workers end together.
-        items.sort(key=lambda item: suites.has_tests("quick", item.path))
+        items.sort(key=suites.rank)

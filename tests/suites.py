@@ -24,6 +24,12 @@ SLOW_MARKS = {"slow", "alone", "hypothesis"}  # Hypothesis marks its property te
 # The slow tests in these run in virtual time, so a busy machine cannot fail them. All other slow tests are `real`.
 VIRTUAL = ["bugs", "core", "corpus", "mutants", "sim", "dynamodb/test_simulation.py"]
 
+# These files take longest, mostly by waiting. They start first, so that no worker is left alone with one at the end.
+LONG = [
+    *("cluster/test_full_disk.py", "upgrade/test_upgrade.py", "docs/test_procedures.py", "docs/test_regions.py"),
+    *("packaging/test_kubernetes.py", "packaging/test_distribution.py", "cluster/test_serve.py", "docs/test_guide.py"),
+]
+
 ENTRIES = {"lint": LINT, "quick": QUICK, "bugs": BUGS, "virtual": VIRTUAL}
 NAMES = [*ENTRIES, "alone", "real"]
 
@@ -32,6 +38,18 @@ NAMES = [*ENTRIES, "alone", "real"]
 def has_tests(suite, path):
     """Whether a file or a directory is an entry of a suite, lies in such a directory, or contains an entry."""
     return any(path.is_relative_to(TESTS / name) or (TESTS / name).is_relative_to(path) for name in ENTRIES[suite])
+
+
+def may_have_tests(suite, path):
+    """Whether a suite must import a file, or look into a directory."""
+    if suite == "real":
+        return not any(path.is_relative_to(TESTS / name) for name in (*LINT, *VIRTUAL))
+    return suite not in ENTRIES or has_tests(suite, path)
+
+
+def rank(item):
+    """Return a key that sorts long files first and short ones last."""
+    return item.path.relative_to(TESTS).as_posix() not in LONG, has_tests("quick", item.path)
 
 
 def suite_of(item):
