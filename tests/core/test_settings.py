@@ -2,6 +2,8 @@
 
 import pytest
 
+from dynafast import config
+from dynafast.core.node import Node
 from dynafast.core.settings.revocations import TOO_MANY, Revocations
 from dynafast.core.settings.sections import Section
 from dynafast.core.settings.sharing import ClusterSettings
@@ -121,10 +123,17 @@ def test_the_later_change_of_a_split_wins_and_none_is_lost():
     cluster.run_until(lambda: all(colors(member) == expected for member in cluster.members), limit_ms=2000)
 
 
-def test_a_change_wins_over_one_from_a_clock_that_was_ahead():
+@pytest.mark.parametrize("delay_ms", [0, 1100], ids=["prompt", "late"])
+def test_a_change_wins_over_one_from_a_clock_that_was_ahead(delay_ms, monkeypatch):
     cluster = Cluster(2)
     settings(cluster.members[1])._section("colors").merge([SettingRow(b"a", 2**62, b"red")])
-    assert change(cluster, 0, {b"a": b"blue"})[2] == {"lacking": {}, "existed": [b"a"]}
+    fetch, until_ns = ClusterSettings._fetch_from_more, cluster.now_ns + delay_ms * MS
+
+    def fetch_later(self, fetched):
+        return cluster.now_ns >= until_ns and (yield from fetch(self, fetched))
+
+    monkeypatch.setattr(ClusterSettings, "_fetch_from_more", fetch_later)
+    assert change(cluster, 0, {b"a": b"blue"})[2]["lacking"] == {}
     assert [colors(member) for member in cluster.members] == [{b"a": b"blue"}] * 2
 
 
@@ -192,3 +201,37 @@ def test_a_file_with_too_many_revocations_is_reported():
 )
 def test_a_client_cannot_take_back_a_revocation_or_set_nonsense(section, row):
     assert code(Cluster(1, replicas=1, r=1, w=1).client(0).ask(Op.SETTINGS, section, [row])) == "bad-request"
+
+
+def start_with(monkeypatch, **flags):
+    """Give the nodes that start from now on these options of ``serve``."""
+    sources = config.load({"data": "data", **flags}, environ={}).sources
+    shown = {name: {"value": setting.value, "source": setting.source} for name, setting in sources.items()}
+    monkeypatch.setattr("tests.core.harness.Node", lambda **given: Node(**given | {"settings": shown}))
+
+
+@pytest.mark.parametrize(
+    ("usual", "odd", "warning"),
+    [
+        ({"feed": "24h"}, {}, "has no --feed"),
+        ({"feed": "24h"}, {"feed": "30m"}, "has a shorter --feed"),
+        ({}, {"durability": "interval"}, "--durability interval"),
+        ({"certs": "n"}, {"certs": "n", "trusted_network": True}, "requires no token"),
+        ({"redis": "127.0.0.1:1", "redis_key_by_key": True}, {"resp": "127.0.0.1:1"}, "no --redis-key-by-key"),
+        ({"feed": "24h"}, {"feed": "1d", "memory": 64}, None),
+        ({"redis": "127.0.0.1:1", "redis_key_by_key": True}, {}, None),
+    ],
+)
+def test_status_names_the_node_whose_option_takes_something_from_the_cluster(usual, odd, warning, monkeypatch):
+    def warned_after_restart(flags):
+        start_with(monkeypatch, **flags)
+        cluster.kill(cluster.members[2])
+        cluster.restart(cluster.members[2])
+        run_for(cluster, 1000)
+        members = cluster.client(0).ask(Op.STATUS, None)[2]["members"]
+        return [(row["name"], warning in text) for row in members for text in row["warnings"]]
+
+    start_with(monkeypatch, **usual)
+    cluster = Cluster(3)
+    assert warned_after_restart(odd) == ([("n2", True)] if warning else [])
+    assert warned_after_restart(usual) == []

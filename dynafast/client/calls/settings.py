@@ -11,7 +11,7 @@ from dynafast.protocol import Op
 from dynafast.protocol.access import REVOKED
 from dynafast.protocol.limits import REVOKED_MAX_COUNT
 
-CHANGE_S = 6.0  # a node takes up to 4 s to find out which members lack a change
+CHANGE_S = 6.0  # a node takes up to 4.5 s to find out which members lack a change
 
 
 class SettingsCalls(StandbyCalls):

@@ -17,6 +17,7 @@ Responses to heartbeats carry these alarms, so that ``status`` shows them at any
 * A clock is wrong, or nobody has vouched for this node (`Timekeeper`).
 * The certificate expires soon, or has expired (`Certificate`).
 * The revocations in this node's file are too many to be spread (`Revocations`).
+* An option of this node takes something from the whole cluster (`OptionComparison`).
 * The node has refused requests as ``overloaded`` in the last minute (`dynafast.core.health.refusals`).
 """
 
@@ -25,6 +26,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.certificate import Certificate
+from dynafast.core.health.options import OptionComparison
 from dynafast.core.health.refusals import RecentRefusals
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.membership.reachability import is_unreached, unreached_text
@@ -90,7 +92,7 @@ class Alarms(BackgroundTask):
         if requests.unvouched is not None and not (requests.starting or self.cluster.clock.ahead):
             told.append(requests.unvouched)
         told += self.runner.component(Timekeeper).warnings() + self.runner.component(Certificate).warnings()
-        told += self.runner.component(Revocations).warnings
+        told += self.runner.component(Revocations).warnings + self.runner.component(OptionComparison).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]

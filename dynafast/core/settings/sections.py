@@ -23,6 +23,11 @@ _PREFIX = b"settings/"
 _END = b"settings0"
 
 
+def row_key(section: str, name: bytes) -> bytes:
+    """Return the key of a row in `Family.META`."""
+    return _PREFIX + section.encode() + b"/" + name
+
+
 class Version(NamedTuple):
     """What a name was set to, and when. The value None is a tombstone."""
 
@@ -134,14 +139,13 @@ class Section:
         """Write what the store lacks, as one batch. Raises StoreError."""
         if self.is_written:
             return
-        key = _PREFIX + self.name.encode()
         batch = Batch()
-        batch.put(Family.META, key, dumps(self.floor))
+        batch.put(Family.META, _PREFIX + self.name.encode(), dumps(self.floor))
         for name in self._unwritten:
             if name in self._versions:
-                batch.put(Family.META, key + b"/" + name, dumps(list(self._versions[name])))
+                batch.put(Family.META, row_key(self.name, name), dumps(list(self._versions[name])))
             else:
-                batch.delete(Family.META, key + b"/" + name)
+                batch.delete(Family.META, row_key(self.name, name))
         store.write(batch)
         self._note_written()
 

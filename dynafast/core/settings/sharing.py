@@ -238,31 +238,41 @@ class ClusterSettings(BackgroundTask):
         self._conversations.respond(connection, id, self._change_everywhere(request.section, dict(request.changes)))
 
     def _change_everywhere(self, section: str, changes: Changes) -> Generator[Step, Any, messages.SettingsOutcome]:
-        # The change must win over earlier ones that this node has missed, even if their nodes' clocks are ahead.
-        peers = [peer for peer in self.cluster.linked_peers() if peer.is_current and peer.usable]
-        fetched = yield from AskAll(dict.fromkeys(peers, self._fetch_request()))
-        for theirs in fetched.results.values():
-            self._merge_whole(theirs)
-        existed = [name for name in changes if name in self.values(section)]
-        lacking = yield from self._confirm(self._apply(section, changes))
-        return {"lacking": lacking, "existed": existed}
+        """Make a change, and send it to all members until each has confirmed it or the time is over.
 
-    def _confirm(self, request: messages.Share) -> Generator[Step, Any, dict[str, str]]:
-        """Send a change to all members. Return the names of those that have not confirmed it, each with the reason."""
+        It must win over the earlier changes of each member that confirms it, even if their clocks were ahead. So a
+        member's settings are fetched first. If one responds late, the change is made again, with a higher stamp.
+        """
         until_ns = self.runner.now_ns + CONFIRM_NS
+        fetched = {self.cluster.me}
+        yield from self._fetch_from_more(fetched)
+        existed = [name for name in changes if name in self.values(section)]
+        request = self._apply(section, changes)
         confirmed: set[Peer] = set()
         while True:
-            asked = [peer for peer in self._members_but(confirmed) if peer.me or (peer.link and peer.is_current)]
+            asked = [peer for peer in self._members_but(confirmed) if peer in fetched and (peer.me or peer.is_current)]
             responses = yield from AskAll(dict.fromkeys(asked, request), own=self._confirm_here)
             confirmed.update(responses.results)
-            lacking = self._members_but(confirmed)
+            lacking = {peer.name: _reason(peer, responses.errors.get(peer)) for peer in self._members_but(confirmed)}
             if not lacking or self.runner.now_ns >= until_ns:
-                return {peer.name: _reason(peer, responses.errors.get(peer)) for peer in lacking}
+                return {"lacking": lacking, "existed": existed}
             yield Sleep(RETRY_NS)
+            if (yield from self._fetch_from_more(fetched)):
+                request = self._apply(section, changes)
+                confirmed.clear()
 
-    def _members_but(self, confirmed: set[Peer]) -> list[Peer]:
+    def _fetch_from_more(self, fetched: set[Peer]) -> Generator[Step, Any, bool]:
+        """Merge the settings of further members, and add those to *fetched*. Return whether any has responded."""
+        peers = [peer for peer in self._members_but(fetched) if peer.usable and peer.is_current]
+        responses = yield from AskAll(dict.fromkeys(peers, self._fetch_request()))
+        for theirs in responses.results.values():
+            self._merge_whole(theirs)
+        fetched.update(responses.results)
+        return bool(responses.results)
+
+    def _members_but(self, excepted: set[Peer]) -> list[Peer]:
         members = (self.cluster.peers[entry.id] for entry in self.cluster.members())
-        return [peer for peer in members if peer not in confirmed]
+        return [peer for peer in members if peer not in excepted]
 
     def _confirm_here(self, respond: Respond[SharedSettings]) -> None:
         try:

@@ -8,6 +8,13 @@ from dynafast.protocol import limits
 from dynafast.protocol.messages.base import Label, Request, UInt, UInt63
 
 
+class SettingsReport(TypedDict, total=False):
+    """The fields of a HELLO to a peer that have the digest of the settings, and the levels of the node's options."""
+
+    settings: UInt
+    options: dict[str, UInt]
+
+
 class SettingRow(NamedTuple):
     """What a name was set to, and when. The value None says that it was cleared."""
 
