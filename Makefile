@@ -20,7 +20,7 @@ COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
 REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
     print(*tomllib.load(open("pyproject.toml", "rb"))$(1), sep="\n")'
 
-.PHONY: build everything demo test test-slow test-alone test-real test-virtual test-bugs test-simulator test-reach first-runs test-client-python test-all lint client reference screenshot site sanitize soak mutants bench bench-paper wheels clean
+.PHONY: build everything demo test test-slow test-alone test-real test-virtual test-bugs test-simulator test-reach first-runs test-client-python test-all lint client reference screenshot site sanitize soak mutants bench bench-sla bench-paper wheels clean
 .DEFAULT_GOAL := build
 
 # Everything for development. `make demo` and `make test` install and compile only what they need.
@@ -187,7 +187,8 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) failover --jobs 3 --json $(RESULTS)/failover.json
 	-$(BENCH) maintenance $(call SIZED,--records 1000000) $(addprefix --only ,count expire crash replace large) --json $(RESULTS)/maintenance.json
 	-for part in $(CHURN); do $(BENCH) churn $(QUICK) --part $$part --json $(RESULTS)/churn-$$part.json; done
-	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
+	-$(BENCH) sla $(QUICK) --json $(RESULTS)/matrix.json
+	-$(BENCH) sla $(QUICK) $(addprefix --only ,changes sick goodput) --json $(RESULTS)/sla.json
 	-$(BENCH) regions $(QUICK) --json $(RESULTS)/regions.json
 	-$(BENCH) counters $(QUICK) --json $(RESULTS)/counters.json
 	-$(BENCH) client --rounds 41 --json $(RESULTS)/client.json
@@ -197,6 +198,10 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) members $(QUICK) --json $(RESULTS)/members.json
 	-$(BENCH) redis-import --json $(RESULTS)/import-redis.json
 	-$(BENCH) dynamodb-files $(call SIZED,--items 200000) --json $(RESULTS)/import-dynamodb.json
+	$(BENCH) report
+
+bench-sla: build
+	-$(BENCH) sla $(QUICK) --json $(RESULTS)/matrix.json
 	$(BENCH) report
 
 bench-paper: build

@@ -15,7 +15,7 @@ SUBJECTS = {
         "dynamodb": ("bench.dynamodb", "the DynamoDB gateway beside dynalite and moto"),
     },
     "Faults": {
-        "sla": ("bench.sla.command", "p99.9 while nodes die, join, freeze or are sick; goodput under overload"),
+        "sla": ("bench.sla.command", "every call beside each fault of one machine; p99.9 under load; goodput"),
         "failover": ("bench.failover.command", "pauses and lost writes when a node fails, beside other stores"),
         "shop": ("bench.shop.command", "what a shop's visitors see while machines fail"),
         "regions": ("bench.sla.regions", "latency, staleness and traffic with two regions"),

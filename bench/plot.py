@@ -12,6 +12,7 @@ mpl.rcParams.update({"grid.alpha": 0.3, "figure.figsize": (7, 4), "lines.markers
 from hdrh.histogram import HdrHistogram  # noqa: E402
 from matplotlib import pyplot  # noqa: E402 - must come after `mpl.use`
 from matplotlib.axes import Axes  # noqa: E402
+from matplotlib.patches import Rectangle  # noqa: E402
 
 from dynafast.load.histogram import Histogram  # noqa: E402
 
@@ -96,6 +97,32 @@ def histogram(path: Path, histograms: Mapping[str, Histogram], *, title: str, bi
     axes.set_xscale("log")
     axes.set_yscale("log")
     _finish(path, axes, x="ms", y="requests", title=title)
+
+
+def grid(
+    path: Path,
+    columns: Sequence[str],
+    rows: Mapping[str, Sequence[tuple[str, str]]],
+    *,
+    title: str,
+    notes: Sequence[str],
+) -> None:
+    """Draw a table whose cells have a text and a colour each, with some lines of *notes* below it."""
+    _, axes = pyplot.subplots(figsize=(1.2 * len(columns), 0.22 * len(rows)))
+    for y, cells in enumerate(rows.values()):
+        for x, (text, color) in enumerate(cells):
+            axes.add_patch(Rectangle((x - 0.5, y - 0.5), 1, 1, facecolor=color, edgecolor="white"))
+            axes.text(x, y, text, horizontalalignment="center", verticalalignment="center", fontsize=8)
+    axes.set_xticks(range(len(columns)), columns)
+    axes.set_yticks(range(len(rows)), list(rows))
+    axes.set_xlim(-0.5, len(columns) - 0.5)
+    axes.set_ylim(len(rows) - 0.5, -0.5)
+    axes.xaxis.tick_top()
+    axes.tick_params(length=0)
+    axes.grid(visible=False)
+    axes.spines[:].set_visible(False)
+    axes.text(-0.5, len(rows), "\n".join(notes), verticalalignment="top", fontsize=8)
+    _finish(path, axes, x="", y="", title=title)
 
 
 def _finish(path: Path, axes: Axes, *, x: str, y: str, title: str) -> None:

@@ -10,7 +10,7 @@ from bench.output import table
 from bench.peers import command as peers
 from bench.peers import systems
 from bench.peers.targets import Sample
-from bench.sla import frozen, goodput
+from bench.sla import cells, goodput
 from bench.sla import results as sla
 from bench.sla.command import NODES, RATE
 from bench.sla.load import KEYS, LIMIT_MS
@@ -18,7 +18,7 @@ from bench.storage.maintenance import LIGHT_RATE
 
 Found = Mapping[str, Any]  # the content of a results file
 
-SOURCES = ("sla", "maintenance", "sustained", "failover", "peers")
+SOURCES = ("sla", "matrix", "maintenance", "sustained", "failover", "peers")
 # The name of a system in the failover benchmark -> its title. Each of these syncs and replicates every write.
 FAILING_OVER = {
     failover.Dynafast.name: "dynafast, ordinary keys",
@@ -51,9 +51,6 @@ def _latency_rows(results: Mapping[str, Found]) -> Iterator[list[object]]:
         _, failed = sla.counts(found)
         title = f"{NODES} nodes, {KEYS:,} keys: kill, restart, join"
         yield _latency_row(title, found.get("rate", RATE), failed, found["latency"]["p99.9_ms"])
-    for row in found.get("frozen", {}).get("rows", ()):
-        if row["calls"] == frozen.PLAIN:
-            yield _latency_row(f"3 nodes, {KEYS:,} keys: node frozen", row["rate"], row["failed"], row["p99.9_ms"])
     for size in results.get("maintenance", {}).get("sizes", ()):
         if replace := size.get("replace"):
             title = f"3 nodes, {size['records']:,} keys: node replaced"
@@ -70,6 +67,9 @@ def latency(results: Mapping[str, Found]) -> Iterator[str]:
         yield "### Tail latency"
         yield f"Dynamo's target is that 99.9 % of requests take at most {LIMIT_MS:.0f} ms."
         yield table(["gets and puts", "per second", "failed", "p99.9"], rows)
+    if "matrix" in results:
+        summary = cells.summary(results["matrix"]["matrix"])
+        yield f"{summary} [One picture](bench/results/{cells.PLOT}) shows them all."
     if "timeline" in results.get("sla", {}):
         yield f"![{sla.PLOT_TITLE}](bench/results/{sla.PLOT})"
     if "goodput" in results.get("sla", {}):

@@ -109,7 +109,7 @@ def draw(results: Path) -> None:
     """Write the plots beside the files of results."""
     for found in _read("paper", results):
         paper.plots(results, "paper", found["experiments"])
-    for found in _read("sla", results):
+    for found in [*_read("matrix", results), *_read("sla", results)]:
         sla.draw(results, found)
 
 

@@ -1,14 +1,17 @@
-"""``python -m bench sla``: the paper's promise (section 2.2), 99.9 % of requests in 300 ms, while nodes come and go.
+"""``python -m bench sla``: the paper's promise (section 2.2), 99.9 % of requests in 300 ms, while machines fail.
 
-Five nodes get 500 requests per second from dynafast's own client. Each request is timed from the moment at which it was
-due. Meanwhile a node is killed and started again, and a sixth node joins. A request has failed if the client gives up.
-The results have the latency over time, which ``python -m bench report`` plots.
+The part "matrix" is the default, and takes about three minutes. It runs every kind of call, through Python, the Redis
+ports, HTTP and the gateway, beside each fault of one machine, three times in a row. The keys have that machine as
+their home. It shows the longest call of each pair, and ``python -m bench report`` draws them as one picture.
 
-Then one of three nodes is dead, starved of CPU, losing packets or out of disk space, and last all are overloaded.
-The parts "lossy" and "disk-full" need root, iproute2 and nftables.
+In the part "changes", five nodes get 500 requests per second from dynafast's own client. Each request is timed from the
+moment at which it was due. Meanwhile a node is killed and started again, and a sixth node joins.
 
-The part "frozen" freezes nodes under load. The part "goodput" offers up to three times the capacity to dynafast and to
-etcd, which must be installed, and counts the requests that succeed within their timeout.
+In the part "sick", one of three nodes is dead, starved of CPU, losing packets or out of disk space, and last all are
+overloaded. Each of these conditions is a part too. "lossy" and "disk-full" need root, iproute2 and nftables.
+
+The part "goodput" offers up to three times the capacity to dynafast and to etcd, which must be installed, and counts
+the requests that succeed within their timeout.
 """
 
 import argparse
@@ -22,7 +25,7 @@ import trio
 
 from bench.load import LoadError
 from bench.output import save
-from bench.sla import frozen, goodput, results, sick
+from bench.sla import cells, goodput, matrix, results, sick
 from bench.sla.load import LIMIT_MS, WARMUP_S, fill, get_or_put
 from dynafast import AsyncClient, lww
 from dynafast.load.sla import Sla
@@ -31,8 +34,8 @@ from dynafast.testing import Cluster, LoadResult, run_load_async
 NODES = 5
 RATE = 500
 PROMISE = Sla(99.9, LIMIT_MS)
-CHANGES, FROZEN, GOODPUT = "changes", "frozen", "goodput"
-PARTS = (CHANGES, FROZEN, GOODPUT, *sick.CONDITIONS)
+MATRIX, CHANGES, GOODPUT, SICK = "matrix", "changes", "goodput", "sick"
+PARTS = (MATRIX, CHANGES, GOODPUT, SICK, *sick.CONDITIONS)
 
 
 def measure(seconds: float = 60.0, *, rate: int = RATE, seed: int = 1) -> LoadResult:
@@ -58,17 +61,27 @@ def is_kept(result: LoadResult) -> bool:
 def run(arguments: list[str]) -> int:
     """Run the command. Return 0 if all targets were met, else 1."""
     parser = argparse.ArgumentParser(prog="python -m bench sla", description=__doc__)
-    lengths = "length of the first load; default 60. Those of goodput take a twelfth, and the others a third"
+    lengths = "length of the load of changes; default 60. Those of goodput take a twelfth, and those of sick a third"
     parser.add_argument("--seconds", type=float, help=lengths)
     parser.add_argument("--rate", type=int, default=RATE, help=f"requests per second; default {RATE}")
-    parser.add_argument("--quick", action="store_true", help="a load of 12 seconds")
+    parser.add_argument("--quick", action="store_true", help="each fault once, for a second; a load of 12 seconds")
     parser.add_argument("--json", type=Path, metavar="FILE")
-    parser.add_argument("--only", action="append", choices=PARTS, help="run only this part; repeatable")
+    parser.add_argument("--only", action="append", choices=PARTS, help="run this part instead; repeatable")
+    parser.add_argument("--nodes", type=int, default=3, help="for the matrix; at least 3, the default")
+    parser.add_argument("--fault", action="append", choices=matrix.FAULTS, help="for the matrix; default: all")
     parser.add_argument("--system", action="append", choices=goodput.SYSTEMS, help="for goodput; default: both")
     options = parser.parse_args(arguments)
-    seconds, parts = options.seconds or (12.0 if options.quick else 60.0), options.only or PARTS
+    seconds = options.seconds or (12.0 if options.quick else 60.0)
+    parts = options.only or [MATRIX]
+    if options.nodes < 3:
+        parser.error("--nodes must be at least 3, so that the cluster can spare one")
     found: dict[str, Any] = {}
     missed = []
+    if MATRIX in parts:
+        plan = matrix.QUICK if options.quick else matrix.Plan()
+        found["matrix"] = matrix.measure(options.nodes, list(dict.fromkeys(options.fault or matrix.FAULTS)), plan)
+        print(f"{cells.as_table(found['matrix'])}\n\n{cells.summary(found['matrix'])}", flush=True)
+        missed += cells.missed_targets(found["matrix"])
     if CHANGES in parts:
         result = measure(seconds, rate=options.rate)
         text = f"{result}\n\n{PROMISE.judge(result.latency, result.failed).text}"
@@ -76,10 +89,6 @@ def run(arguments: list[str]) -> int:
         found.update(results.summarize(result), rate=options.rate, text=text)
         if not is_kept(result):
             missed.append(f"the promise of {LIMIT_MS:.0f} ms was broken")
-    if FROZEN in parts:
-        found["frozen"] = frozen.measure(options.rate, seconds / 3)
-        print(f"\n{frozen.text(found['frozen'])}", flush=True)
-        missed += frozen.missed_targets(found["frozen"]["rows"])
     if GOODPUT in parts:
         try:
             found["goodput"] = goodput.measure(options.system or list(goodput.SYSTEMS), goodput.Plan(seconds / 12))
@@ -88,7 +97,7 @@ def run(arguments: list[str]) -> int:
         else:
             print(f"\n{goodput.text(found['goodput'])}", flush=True)
             missed += goodput.missed_targets(found["goodput"])
-    if conditions := [part for part in parts if part in sick.CONDITIONS]:
+    if conditions := [part for part in sick.CONDITIONS if part in parts or SICK in parts]:
         try:
             found["sick"] = sick.measure(conditions, sick.Plan(options.rate, seconds / 3))
         except LoadError as error:

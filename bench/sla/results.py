@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.output import table
-from bench.sla import frozen, goodput, sick
+from bench.sla import cells, goodput, sick
 from bench.sla.load import LIMIT_MS, failures
 from dynafast.testing import LoadResult
 
@@ -44,8 +44,8 @@ def missed_targets(found: Found) -> Iterator[str]:
         if (tail_ms := found["latency"]["p99.9_ms"]) > LIMIT_MS:
             yield f"nodes come and go: p99.9 is {tail_ms:,.0f} ms; the target is at most {LIMIT_MS:.0f} ms"
     yield from sick.missed_targets(found.get("sick", ()))
-    if "frozen" in found:
-        yield from frozen.missed_targets(found["frozen"]["rows"])
+    if "matrix" in found:
+        yield from cells.missed_targets(found["matrix"])
     if "goodput" in found:
         yield from goodput.missed_targets(found["goodput"])
 
@@ -53,6 +53,9 @@ def missed_targets(found: Found) -> Iterator[str]:
 def tables(found: Found) -> str:
     """Return the results as Markdown, for a page of the reference."""
     parts = []
+    if matrix := found.get("matrix"):
+        parts.append(f"{cells.summary(matrix)} {cells.legend(matrix)}")
+        parts.append(f"![{cells.PLOT_TITLE}](../../bench/results/{cells.PLOT})")
     if latency := found.get("latency"):
         row = [*counts(found), *(latency[f"{name}_ms"] for name in ("p50", "p99", "p99.9", "max"))]
         parts.append(table(["requests", "failed", "p50 ms", "p99", "p99.9", "max"], [row]))
@@ -60,8 +63,6 @@ def tables(found: Found) -> str:
         parts.append(f"![{PLOT_TITLE}](../../bench/results/{PLOT})")
     if "sick" in found:
         parts += [sick.LEGEND, sick.as_table(found["sick"])]
-    if "frozen" in found:
-        parts.append(frozen.text(found["frozen"]))
     if "goodput" in found:
         parts += [goodput.text(found["goodput"]), f"![{goodput.PLOT_TITLE}](../../bench/results/{goodput.PLOT})"]
     return "\n\n".join(parts)
@@ -69,6 +70,8 @@ def tables(found: Found) -> str:
 
 def draw(directory: Path, found: Found) -> None:
     """Write the plots of the parts that were measured."""
+    if "matrix" in found:
+        cells.draw(directory, found["matrix"])
     if "timeline" in found:
         _draw_timeline(directory, found)
     if "goodput" in found:

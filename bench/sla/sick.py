@@ -1,4 +1,4 @@
-"""The second part of ``python -m bench sla``: is a sick node worse than a dead one?
+"""The part "sick" of ``python -m bench sla``: is a sick node worse than a dead one?
 
 Each condition gets a new cluster of three nodes. The Python client and a gateway are under load at the same time, from
 before the fault. Requests count from ten seconds after it. Those to the gateway are not retried.

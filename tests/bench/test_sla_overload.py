@@ -1,4 +1,4 @@
-"""The benchmarks of a frozen node and of goodput run, judge their targets, and are published."""
+"""The benchmark of goodput runs, judges its targets, and is published."""
 
 import json
 import re
@@ -9,13 +9,11 @@ import pytest
 from bench import load
 from bench.machine import describe
 from bench.publishing import report
-from bench.sla import frozen, goodput
+from bench.sla import goodput
 from dynafast.protocol import Op
 from tests.client.fake import Fail, Twist
 from tests.client.server import Server
 
-ROW = {"calls": frozen.PLAIN, "rate": 500, "count": 10_000, "problems": [], "failed": 0}
-ROW |= {"p50_ms": 3.0, "p99_ms": 20.0, "p99.9_ms": 150.0, "max_ms": 170.0}
 POINT = {"factor": 3.0, "offered": 3000.0, "goodput": 800.0, "missed": 2200.0, "p50_ms": 90.0, "client_cores": 0.3}
 
 
@@ -23,13 +21,6 @@ def curves(ours, theirs=POINT):
     points = {goodput.OURS: ours, goodput.ETCD: theirs}
     systems = {name: {"capacity": 1000.0, "points": [point]} for name, point in points.items()}
     return {"seconds": 5.0, "records": 100, "systems": systems}
-
-
-@pytest.mark.slow
-def test_each_kind_of_call_is_measured_beside_frozen_nodes():
-    rows = frozen.measure(rate=25, seconds=2)["rows"]
-    assert [(row["calls"], row["count"]) for row in rows] == list(zip(frozen.SHARES, [50, 10, 10, 10], strict=True))
-    assert all(row["failed"] < row["count"] for row in rows)
 
 
 @pytest.mark.slow
@@ -60,13 +51,6 @@ def test_a_request_that_is_refused_ignored_or_late_is_no_goodput_and_is_not_retr
 
 
 @pytest.mark.parametrize(
-    "change", [{"p99.9_ms": 151.0}, {"failed": 1, "failures": ["timeout"]}, {"problems": ["The load ended early."]}]
-)
-def test_each_target_beside_a_frozen_node_can_be_missed(change):
-    assert [len(list(frozen.missed_targets([row]))) for row in (ROW, ROW | change)] == [0, 1]
-
-
-@pytest.mark.parametrize(
     ("met", "missed"), [({}, {"goodput": 799.0}), ({"factor": 0.5, "missed": 0}, {"factor": 0.5, "missed": 0.2})]
 )
 def test_only_our_own_goodput_has_targets(met, missed):
@@ -75,19 +59,13 @@ def test_only_our_own_goodput_has_targets(met, missed):
 
 
 def test_the_report_shows_parts_from_files_of_their_own(tmp_path):
-    parts = {
-        "frozen": {"seconds": 20.0, "freezes_s": [2.0, 6.0], "rows": [ROW]},
-        "goodput": curves(POINT, POINT | {"goodput": 50.0}),
-    }
-    for name, found in parts.items():
-        whole = {"benchmark": "sla", "command": name, "machine": describe(), name: found}
-        (tmp_path / f"sla-{name}.json").write_text(json.dumps(whole))
+    found = curves(POINT, POINT | {"goodput": 50.0})
+    whole = {"benchmark": "sla", "command": "goodput", "machine": describe(), "goodput": found}
+    (tmp_path / "sla-goodput.json").write_text(json.dumps(whole))
     text, _ = report.fill_in("<!-- bench: sla -->\n<!-- end --><!-- bench: headline -->\n<!-- end -->", tmp_path)
     for shown in (
-        "| get and overwrite | 10,000 | 0 | 3.00 | 20.0 | 150 | 170 | 150 |",
         "| etcd | 1,000 | 3,000 | 50 | 5 | 90.0 | 0.30 |",
         "/sla-goodput.svg)",
-        "node frozen | 500 | 0 | 150 ms |",
         "dynafast still completes 800 requests a second, each within 1 s.",
         "etcd falls from 1,000 a second to 50.",
     ):

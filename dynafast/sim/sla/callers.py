@@ -65,7 +65,7 @@ class Callers:
         return None if all(task.done for task in self._tasks) else "a call has not ended"
 
     def _new_program(self, name: str) -> Program:
-        return Program(self._sim, f"{name} caller", timeout_ms=TIMEOUT_MS)
+        return Program(self._sim, f"{name} caller", timeout_ms=TIMEOUT_MS, probe=True)
 
     def _is_homed(self, key: bytes) -> bool:
         home = self._sim.hosts[0].node.cluster.targets(self._sim.partition(key))[0]

@@ -97,13 +97,20 @@ class _WatchedCore(Core):
 class Program(Owner):
     """One process with a client of the cluster *sim*. Its *name* must be unique in the run.
 
-    It gets the addresses of one *region*; None: of any that has machines.
+    It gets the addresses of one *region*; None: of any that has machines. With *probe*, it first compares the
+    clusters at those addresses, as real clients do.
     """
 
     ERRORS: tuple[type[Exception], ...] = (DynafastError,)  # these end a task, and any other ends the run
 
     def __init__(
-        self, sim: SimulatedCluster, name: str, *, timeout_ms: int = 10_000, region: int | None = None
+        self,
+        sim: SimulatedCluster,
+        name: str,
+        *,
+        timeout_ms: int = 10_000,
+        region: int | None = None,
+        probe: bool = False,
     ) -> None:
         self.alive, self.name, self.place = True, name, "clients"
         self._sim, self._world = sim, sim.world
@@ -118,6 +125,7 @@ class Program(Owner):
             timeout_s=timeout_ms / 1000,
             clock=lambda: self._world.now / SECOND,
             random=(luck := _Luck(f"{sim.world.seed}/library/{name}")),
+            probe=probe,
             zone=sim.world.random(f"zone/{name}").choice(zones),
         )
         self._distance_ns = sim.world.random(f"distance/{name}").choice([0, sim.options.client_distance_ms * MS])
