@@ -12,6 +12,7 @@ from dynafast.cli.durations import Duration
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.options import connection_options, open_client
 from dynafast.cli.output import note, print_table, warn
+from dynafast.client.secure import SCHEME
 from dynafast.errors import ConfigError
 from dynafast.protocol.access import Level
 from dynafast.security.authority import AUTHORITY, DAYS_MAX, NODE_DAYS, OLD, RETIRED, TOKEN_DAYS, Authority
@@ -124,6 +125,8 @@ def revoke(name: str, folder: Path, at: tuple[str, ...], timeout: float) -> None
     """
     authority = Authority(folder)
     check_nodes("--at", at)
+    if not all(address.startswith(SCHEME) for address in at):
+        raise ConfigError(f"a revocation needs encryption: write the addresses of --at as {SCHEME}HOST:PORT")
     count = authority.withdraw(name)
     issued = authority.issued_to(name)
     # A command that could not tell all members may be run again.

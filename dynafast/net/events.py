@@ -31,6 +31,7 @@ _WARNINGS = frozenset(
         "peer.incompatible",
         "keys.expire",
         "keys.rejected",
+        "options.differ",
         "connection.closed",
         "connections.closed",
         "connections.refused",
