@@ -16,6 +16,7 @@ from dynafast.errors import AccessDeniedError, DynafastError
 from dynafast.web import feed, keys, metrics, search
 from dynafast.web.access import Visitors
 from dynafast.web.guard import Guard
+from dynafast.web.queries import BYTES, parameters
 from dynafast.web.responses import error_response, http_error_response
 from dynafast.web.routes import Options, get_route, route
 
@@ -39,7 +40,8 @@ async def _cluster(request: Request) -> Response:
 
 async def _top(request: Request) -> Response:
     view = await request.app.state.visitors.view(request)
-    return JSONResponse(await view.top(), headers={"Cache-Control": "no-store"})
+    prefix = parameters(request).get("prefix", "").encode(BYTES)
+    return JSONResponse(await view.top(prefix), headers={"Cache-Control": "no-store"})
 
 
 async def _metrics(request: Request) -> Response:
@@ -112,7 +114,7 @@ def make_app(
             get_route("/key/versions", search.versions, "key"),
             get_route("/metrics", _metrics),
             get_route("/ready", _ready),
-            get_route("/top", _top),
+            get_route("/top", _top, "prefix"),
             route("/keys/{key:path}", keys.key, keys.KEY_OPTIONS),
             route("/atomic/{key:path}", keys.atomic, keys.ATOMIC_OPTIONS),
             Mount("/page", StaticFiles(directory=PAGE)),

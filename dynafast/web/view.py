@@ -189,9 +189,8 @@ class View:
         self._failure: DynafastError | None = None
         self._collected_s = -math.inf
         self._lock = anyio.Lock()
-        self._top: dict[str, Any] = {}
-        self._top_s = 0.0
-        self._top_lock = anyio.Lock()
+        self._reports: dict[object, tuple[float, Json]] = {}  # what was asked -> when, and the report
+        self._reports_lock = anyio.Lock()
 
     async def state(self) -> State:
         """Return the present state. Raises a `DynafastError` if no node responds."""
@@ -208,19 +207,24 @@ class View:
             assert self._state is not None
             return self._state
 
-    async def top(self) -> dict[str, Any]:
-        """Return the hot keys and slow requests of all regions.
+    async def top(self, prefix: bytes = b"") -> Json:
+        """Return the load and the slow requests of all regions, for the keys with a *prefix*.
 
         They are no part of `State`, so that no key can reach the metrics.
         """
         members = (await self.state()).members
-        async with self._top_lock:
-            if not self._top or time.monotonic() - self._top_s > FRESH_S:
-                self._top = await self.client._run(
-                    lambda call: top_of(call, members, limit=TOP_ROWS, timeout=RESPONSE_S)
-                )
-                self._top_s = time.monotonic()
-            return self._top
+        begin = partial(top_of, nodes=members, prefix=prefix, limit=TOP_ROWS, timeout=RESPONSE_S)
+        return await self._fresh(prefix, partial(self.client._run, begin))
+
+    async def _fresh(self, subject: object, collect: Callable[[], Awaitable[Json]]) -> Json:
+        """Return a report on a *subject*. All who ask within `FRESH_S` share one."""
+        async with self._reports_lock:
+            since_s = time.monotonic() - FRESH_S
+            self._reports = {known: report for known, report in self._reports.items() if report[0] > since_s}
+            if subject not in self._reports:
+                report = await collect()
+                self._reports[subject] = time.monotonic(), report
+            return self._reports[subject][1]
 
     async def place(self, key: bytes, state: State) -> Place:
         """Return where a stored key belongs, and what the nodes have of it. Raises as `_ask_all` does.

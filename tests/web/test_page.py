@@ -14,6 +14,8 @@ from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.testing import Cluster
 from dynafast.web.view import Ring, State
 from tests.cli.large_cluster import status_of
+from tests.cluster.load import eventually
+from tests.web.browsing import await_polls
 
 WAIT_MS = 20_000
 
@@ -94,6 +96,25 @@ def test_the_first_screen_has_what_an_operator_needs_in_order(cluster: Cluster, 
     tops = [tab.locator(f"#{name}").bounding_box()["y"] for name in ("latency", "nodes", "slow", "ring")]
     assert tops == sorted(tops)
     assert tops[2] < 800
+
+
+def test_the_prefix_with_large_values_leads_and_can_be_opened(cluster: Cluster, tab: Page) -> None:
+    with cluster.client(timeout=30) as client:
+
+        def shows(prefix: str) -> bool:
+            client.put_many({f"<i>é/13/{number}": bytes(1 << 20) for number in range(8)}, overwrite=True)
+            list(client.get_many(["<i>é/2/small"] * 20))
+            await_polls(tab, 1)
+            return tab.locator("#prefixes tbody code").all_inner_texts()[:1] == [prefix]
+
+        eventually(lambda: shows("<i>é/"), "the prefix leads")
+        tab.get_by_role("button", name="<i>é/", exact=True).click()
+        eventually(lambda: shows("<i>é/13/"), "the tenant with large values leads")
+    expect(tab.locator("#prefixes-note")).to_have_text("Ranked by cost within <i>é/.")
+    expect(tab.locator("#clients tbody tr").first).to_contain_text("127.0.0.1")
+    assert tab.evaluate("document.documentElement.scrollWidth") == 360
+    tab.get_by_role("button", name="Back").click()
+    expect(tab.locator("#prefixes-note")).not_to_contain_text("within")
 
 
 def test_the_items_of_a_key_are_listed(cluster: Cluster, tab: Page, page: str) -> None:

@@ -30,6 +30,8 @@ export function quantile(buckets, share) {
 export const rate = (value) =>
   value === null ? "–" : value >= 10 ? Math.round(value).toLocaleString("en") : value.toFixed(value && value < 1 ? 1 : 0);
 
+export const percent = (share) => `${(100 * share).toFixed(share < 0.1 ? 1 : 0)}%`;
+
 export function duration(seconds) {
   if (seconds === null) return "–";
   const [value, unit] = seconds < 1e-3 ? [seconds * 1e6, "µs"] : seconds < 1 ? [seconds * 1e3, "ms"] : [seconds, "s"];

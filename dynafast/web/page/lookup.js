@@ -14,7 +14,7 @@ const hint = (text) => make("p", { class: "hint" }, text);
 const moment = (seconds) => new Date(seconds * 1000).toLocaleString();
 
 /** Percent-encode a key. As in the names that the page shows, \xNN stands for one byte. */
-function encodedKey(key) {
+export function encodedKey(key) {
   const parts = key.toWellFormed().split(ESCAPE);
   return parts.map((part, i) => (i % 2 ? `%${part}` : encodeURIComponent(part))).join("");
 }

@@ -7,6 +7,7 @@ import { chart, duration, elapsed, gained, plus, quantile, rate, size, span, tot
 import { Lookup } from "./lookup.js";
 import { ask } from "./requests.js";
 import { Ring, colour, fill, make } from "./ring.js";
+import { showLoad } from "./tenants.js";
 import { showTop } from "./top.js";
 
 const PERIOD_MS = 1000;
@@ -100,6 +101,7 @@ function showCluster(outcome) {
     history.length = 0;
     showBanner("bad", failure.reason[0].toUpperCase() + failure.reason.slice(1), failure.detail);
     showTop(outcome);
+    showLoad(outcome);
     if (shown) show(unknown(shown, failure));
     return;
   }
@@ -321,7 +323,9 @@ async function refreshCluster() {
 }
 
 async function refreshTop() {
-  showTop(cannotAsk ? { failure: cannotAsk } : await ask("top"));
+  const report = cannotAsk ? { failure: cannotAsk } : await ask("top");
+  showTop(report);
+  await showLoad(report);
 }
 
 async function repeat(step) {

@@ -1,14 +1,14 @@
 // Shows the hot keys and the slow requests: the report of `dynafast top --json`.
 
-import { duration, elapsed, rate } from "./figures.js";
+import { duration, elapsed, percent, rate } from "./figures.js";
 import { fill, make } from "./ring.js";
 
 const CAUSES_SHOWN = 3;
 const HOT_PER_S = 1; // a key that somebody has merely looked at is not hot
+const HOT_BYTES_PER_S = 1e6;
 
 const $ = (id) => document.getElementById(id);
 const say = (id, text) => fill($(id), new Text(text));
-const percent = (share) => `${(100 * share).toFixed(share < 0.1 ? 1 : 0)}%`;
 
 function row(key, note, ...cells) {
   const name = make("th", { scope: "row", title: key }, make("small", {}, note), " ", make("code", {}, key ?? ""));
@@ -18,7 +18,7 @@ function row(key, note, ...cells) {
 /** Show the outcome of a request for the report. */
 export function showTop({ failure, nodes, keys: sampled, slow, causes, missing }) {
   if (failure || !nodes.length) return hideTop();
-  const keys = sampled.filter((it) => it.requests_per_s >= HOT_PER_S);
+  const keys = sampled.filter((it) => it.requests_per_s >= HOT_PER_S || it.bytes_per_s >= HOT_BYTES_PER_S);
   fill($("hot").tBodies[0], ...keys.map((it) =>
     row(it.label, it.kind === "ordinary" || it.label !== it.key ? "" : it.kind, rate(it.requests_per_s), percent(it.share))));
   const without = Object.keys(missing).join(", ");
