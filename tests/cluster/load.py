@@ -1,6 +1,7 @@
 """Writers and readers on a real cluster while something happens to it, and what must be there afterwards."""
 
 import atexit
+import math
 import socket
 import threading
 import time
@@ -15,6 +16,9 @@ from dynafast.testing import Cluster
 DEADLINE_S = 30.0
 LOOK_MAX_S = 0.2  # between two looks at a condition
 PAUSE_S = 0.004  # between two turns of a worker: nodes and writers share the cores of one machine
+# A test harms its cluster right after `Load.more`. While it then waits, full speed would only take CPU time.
+EAGER_S = 0.5
+RELAXED_PAUSE_S = 0.025
 REGISTERS = 40  # keys of one worker that are read, changed and written again
 
 
@@ -61,6 +65,7 @@ class Load:
         self._size = size
         self._pause_s = pause_s
         self._prefix = prefix  # of its keys, where several loads run
+        self._eager_until = time.monotonic() + EAGER_S
         self._over = threading.Event()
         self._lock = threading.Lock()
         self._acknowledged: dict[bytes, list[bytes]] = {}  # by key
@@ -84,7 +89,9 @@ class Load:
     def more(self, count: int) -> None:
         """Wait until so many more turns are done."""
         goal = self.done + count
+        self._eager_until = math.inf
         eventually(lambda: self.done >= goal, f"{count} more turns; so far {self.done}, failures: {self.failures[:3]}")
+        self._eager_until = time.monotonic() + EAGER_S
 
     def written_keys(self) -> list[bytes]:
         return list(self._acknowledged)
@@ -101,9 +108,13 @@ class Load:
                     lost.append(f"{key!r}: {[v[:20] for v in found]} where {[v[:20] for v in values]} were written")
         assert lost == []
 
+    def _next_pause_s(self) -> float:
+        is_eager = time.monotonic() < self._eager_until
+        return self._pause_s if is_eager else max(self._pause_s, RELAXED_PAUSE_S)
+
     def _work(self, worker: int) -> None:
         turn = 0
-        while not self._over.wait(self._pause_s):
+        while not self._over.wait(self._next_pause_s()):
             turn += 1
             value = (b"%d/%d;" % (worker, turn)).ljust(self._size, b".")
             try:

@@ -138,13 +138,13 @@ def test_node_of_weight_2_among_8_gets_twice_the_requests(tmp_path: Path, monkey
             for _ in range(32):
                 nursery.start_soon(work)
 
-    with Cluster(7, partitions=512, folder=tmp_path) as cluster:
+    with Cluster(7, partitions=128, folder=tmp_path) as cluster:
         heavy = cluster.add_node("--weight", "2")
         cluster.wait_until_clean()
-        assert seats(cluster)[heavy.name] / (3 * 512) == pytest.approx(2 / 9, rel=0.08)
+        assert seats(cluster)[heavy.name] / (3 * 128) == pytest.approx(2 / 9, rel=0.08)
         trio.run(load, cluster.addresses)
         own = members_of(cluster)
-        assert abs(own[-1]["partitions"] - 2 * 512 / 9) <= 1, "those of which it is the first choice"
+        assert abs(own[-1]["partitions"] - 2 * 128 / 9) <= 1, "those of which it is the first choice"
         stored = [row["keys"] for row in own]
     assert sum(asked.values()) == requests
     assert asked[heavy.address] / requests == pytest.approx(2 / 9, rel=0.1)
