@@ -70,7 +70,7 @@ LEVELS = {
     | {"atomic", "register"}  # of a Redis command
     | {"counting", "get", "records", "table"}  # and of a read
     | {"page", "range_options", "ranges", "scanning", "slices"}  # and of a range
-    | {"clock", "coordinator", "keys", "pools", "reactor", "view"},  # every request passes through these
+    | {"clock", "coordinator", "gate", "keys", "pools", "reactor", "view"},  # every request passes through these
     "-Og": {"hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.

@@ -150,6 +150,27 @@ class LockHeldError(RefusedError):
     code = "conflict"
 
 
+class LimitError(RefusedError):
+    """A limit on the key's prefix has refused the request: the prefix is read-only, or stores too much.
+
+    Nothing was written. ``details["prefix"]`` is the prefix, and ``details["limit"]`` names the kind of limit.
+    """
+
+    code = "limited"
+
+
+class ThrottledError(LimitError):
+    """The key's prefix has exhausted one of its rates. Nothing was written."""
+
+    code = "throttled"
+
+    @property
+    def retry_after(self) -> float:
+        """The seconds after which to try again."""
+        pause_ms = self.details.get("retry_after_ms")
+        return pause_ms / 1000 if isinstance(pause_ms, int) else 1.0
+
+
 class AccessDeniedError(RequestError):
     """The client has no valid token, or its token does not allow the request. Nothing was written or changed."""
 
@@ -320,6 +341,8 @@ _BY_CODE: dict[str, type[RequestError]] = {
     "forbidden": AccessDeniedError,
     "unavailable": UnavailableError,
     "overloaded": OverloadedError,
+    "throttled": ThrottledError,
+    "limited": LimitError,
     "uncertain": WriteUncertainError,
     "timeout": RequestTimeoutError,
 }

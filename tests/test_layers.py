@@ -65,7 +65,7 @@ NATIVE_ROOMS = {
         "seat_rows",
         *REPLICA,
     ],
-    "wire": ["commands", "connection", "resp"],
+    "wire": ["commands", "connection", "gate", "resp"],
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
@@ -267,7 +267,7 @@ MODULES = {
 # Each may import from those before it.
 CORE_ROOMS = [
     *("cluster", "background", "settings", "membership", "health", "connections", "gc", "repair", "requests"),
-    *("feed", "transfer", "copies", "admin", "redis"),
+    *("feed", "transfer", "copies", "admin", "limits", "redis"),
 ]
 
 

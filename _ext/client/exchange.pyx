@@ -468,7 +468,7 @@ cdef class Exchange(Steps):
             self.choice.tried.remove(self.address)
         elif error.code == "conflict" and _may_await_first_attempt(self):
             return self.await_first_attempt()
-        elif said.then is Next.GIVE_UP:
+        elif said.then is Next.GIVE_UP or said.then is Next.SLOW_DOWN:
             raise error if is_listed_refusal(self.request, error) else _outcome(self, error)
         if said.then is Next.WAIT:
             self.unavailable_since = 0

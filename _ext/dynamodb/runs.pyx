@@ -23,6 +23,7 @@ from dynafast._ext.dynamodb.steps import (
 from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError
 from dynafast.protocol.limits import RANGE_MAX_COUNT
+from dynafast.protocol.prefix_limits import Metering
 
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF
@@ -36,6 +37,8 @@ cdef enum:
     READ_SIZE = 16 * 1024
 
 cdef Py_ssize_t _RANGE_MAX_COUNT = RANGE_MAX_COUNT
+cdef object _CHECKED = Metering.CHECKED
+cdef object _EXEMPT = Metering.EXEMPT
 
 __all__ = ["Run", "Turns"]
 
@@ -197,7 +200,8 @@ cdef class Run:
         if step.ttl is not None:
             options["ttl"] = ttl_ms(step.ttl)
             call.has_derived_ttl = step.version is not None
-        return call._changing(item_key(*step.address), "set", as_value(step.value), options)
+        write_id = None if step.metering is _CHECKED else step.metering.write_id(call._core.random.randbytes)
+        return call._changing(item_key(*step.address), "set", as_value(step.value), options, write_id)
 
     def _responded(self, response, error):
         result = None
@@ -225,7 +229,9 @@ cpdef _reading(call, step):
     """Begin the request of a `Read` or a `ReadRange`."""
     if type(step) is Read:
         key = item_key(*step.address)
-        return call.reading_for_update(key) if step.for_update else call._changing(key, "get", None, {})
+        if step.for_update:
+            return call.reading_for_update(key)
+        return call._changing(key, "get", None, {} if step.is_counted else {"repeat": True})
     # A Scan of a small table is mostly these requests, and each option costs both sides time.
     cdef dict options = {"atomic": True}
     if step.start:
@@ -240,6 +246,9 @@ cpdef _reading(call, step):
         options["cursor"] = step.cursor
     if step.ahead:
         options["ahead"] = list(step.ahead)
+    # These options are null, because nodes of release 0.6.0 refuse an unknown one with any other value.
+    if step.metering is not _CHECKED:
+        options["exempt" if step.metering is _EXEMPT else "granted"] = None
     return call.reading_range(step.key, options)
 
 

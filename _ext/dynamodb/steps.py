@@ -1,8 +1,14 @@
-"""The steps that `runs` performs. `dynafast.dynamodb.steps` explains them, and builds operations from them."""
+"""The steps that `runs` performs. `dynafast.dynamodb.steps` explains them, and builds operations from them.
+
+A step is exempt from the limits on its table unless it says otherwise. So those limits count what an application has
+asked for, and never stop the work that completes it, undoes it, or runs in the background.
+"""
 
 from collections.abc import Collection, Generator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
+
+from dynafast.protocol.prefix_limits import Metering
 
 
 class Address(NamedTuple):
@@ -18,10 +24,12 @@ class Read:
 
     Attributes:
         for_update: a write of the item will follow, which then takes only one round trip between the nodes.
+        is_counted: whether it counts against the limits on its table, which may refuse it.
     """
 
     address: Address
     for_update: bool = False
+    is_counted: bool = False
 
 
 @dataclass(slots=True)
@@ -39,6 +47,7 @@ class Write:
     value: bytes | None
     version: int | None
     ttl: float | None = None
+    metering: Metering = Metering.EXEMPT
 
 
 @dataclass(slots=True)
@@ -61,6 +70,7 @@ class ReadRange:
     cursor: Any = None
     ahead: Sequence[bytes] = ()
     empty: Collection[bytes] = ()
+    metering: Metering = Metering.EXEMPT
 
 
 @dataclass(slots=True)

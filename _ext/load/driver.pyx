@@ -649,7 +649,7 @@ cdef class LoadDriver(Links):
     cdef void refused(self, int index, const Response *response, int64_t now) noexcept:
         cdef size_t size = min(response.error_size, <size_t>REASON_SIZE)
         cdef str code = (<const char *>response.error)[:size].decode("utf-8", "replace")
-        if meaning(code).then is Next.GIVE_UP:
+        if meaning(code).then in (Next.GIVE_UP, Next.SLOW_DOWN):
             self.fail(index, now, code)
         else:
             self.retry(index, now, code)

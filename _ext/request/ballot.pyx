@@ -45,6 +45,7 @@ from dynafast._ext.request.table cimport (
 )
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED, Connection
+from dynafast._ext.wire.gate cimport COUNTED_SIZE, charge_response
 
 
 cdef class Ballot(Quorum):
@@ -202,11 +203,13 @@ cdef class ChangeRequest(NodeOperation):
             self.table.stats.sample(self.table.now_ns - self.started_ns)
             self.table.stats.note(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.started_ns)
             self.register = register
+            size = 0 if register.value is None else PyBytes_GET_SIZE(register.value)
+            if size >= COUNTED_SIZE and not (self.change.name or self.change.for_update or self.change.unanswered):
+                charge_response(self.client, self.object_key[8:], 0, size)
             if self.change.action == RUN:   # the connection of a redis client takes the replies as they are
                 time = self.table.clock.now()
                 self.client.ran(self.client_id, self.outcome.result, register.version, register.end, time)
             else:
-                size = 0 if register.value is None else PyBytes_GET_SIZE(register.value)
                 self.client.changed(self.client_id, self, self.change.action == READ and size >= DIRECT_MAX)
         return 0
 

@@ -1,16 +1,20 @@
 from typing import Any, Protocol, final
 
 from dynafast._ext.wire.connection import Connection, Handler
+from dynafast._ext.wire.gate import Gate
+from dynafast.errors import RequestError
 
 __all__ = [
     "ALTERNATIVE",
     "BEATEN",
     "REPLIES_MAX",
     "TRIES_MAX",
+    "UNLIMITED",
     "WINDOW_MAX",
     "WORD_COST",
     "RespConnection",
     "Typed",
+    "error_reply",
     "reply_size",
     "run_directly",
 ]
@@ -19,9 +23,11 @@ ALTERNATIVE: str
 BEATEN: str
 REPLIES_MAX: int
 TRIES_MAX: int
+UNLIMITED: frozenset[bytes]
 WINDOW_MAX: int
 WORD_COST: int
 
+def error_reply(error: RequestError) -> str: ...
 def reply_size(reply: Any) -> int: ...
 def run_directly(name: bytes, arity: int, *, reads: bool, lww: bool, each: bytes | None = None) -> None: ...
 
@@ -47,6 +53,7 @@ class RespConnection(Connection):
     atomic: bool
     key_by_key: bool
     key_prefix: bytes
+    gate: Gate | None
     pins: int
     session: Any
     subscriptions: int

@@ -23,6 +23,7 @@ from dynafast._ext.codec cimport Buffer, Cursor, put_raw
 from dynafast._ext.data.record cimport Version
 from dynafast._ext.wire.commands cimport MORE, REFUSED, WHOLE, WRONG, Argument, CommandReader
 from dynafast._ext.wire.connection cimport CLIENT, LARGE, MAY_WRITE, READ_BELOW, Connection, Handler, Outcome
+from dynafast._ext.wire.gate cimport Gate
 
 cdef enum:
     EARLY_MAX = 16 * 1024           # bytes of a command of somebody who has not said yet who they are
@@ -39,8 +40,8 @@ cdef enum Progress:                 # of the present command
 cdef Py_ssize_t _COMMAND_MAX = FRAME_MAX
 
 __all__ = [
-    "ALTERNATIVE", "BEATEN", "REPLIES_MAX", "TRIES_MAX", "WINDOW_MAX", "WORD_COST", "RespConnection", "Typed",
-    "reply_size", "run_directly",
+    "ALTERNATIVE", "BEATEN", "REPLIES_MAX", "TRIES_MAX", "UNLIMITED", "WINDOW_MAX", "WORD_COST", "RespConnection",
+    "Typed", "error_reply", "reply_size", "run_directly",
 ]
 
 include "resp_encoder.pxi"          # replies as bytes
@@ -89,6 +90,7 @@ cdef class RespConnection(Connection):
     cdef public bint key_by_key     # whether commands across keys may run, although they are not atomic
     cdef public bytes key_prefix    # what its keys begin with at the nodes
     cdef public object session      # the node keeps the other state of the connection here
+    cdef public Gate gate           # admits its commands; None: no prefix has a limit
     cdef public int subscriptions   # channels and patterns; with any of them, protocol 2 allows few commands
     cdef public int pins            # writes in flight whose outcome the commands of other connections wait for
     cdef readonly bint abandoned    # see `drop`

@@ -24,6 +24,12 @@ cdef Py_ssize_t _VALUES_MAX = RECORD_MAX    # bytes of the values in one reply
 cdef bytes _EMPTY_KEY = b"-ERR the key must not be empty\r\n"
 cdef bytes _LONG_KEY = b"-ERR the key must have at most %d bytes\r\n" % KEY_MAX
 
+# The operations that only remove data, or change an expiry. No limit on a prefix counts or refuses them.
+UNLIMITED = frozenset(
+    b"DEL GETDEL HDEL SREM SPOP LREM LTRIM LPOP RPOP ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX ZPOPMIN"
+    b" ZPOPMAX EXPIRE PEXPIRE EXPIREAT PEXPIREAT PERSIST".split()
+)
+
 
 @cython.final
 cdef class Direct:
@@ -32,6 +38,7 @@ cdef class Direct:
     cdef Py_ssize_t least, most     # words
     cdef int form
     cdef bint reads, lww
+    cdef bint is_unlimited
     cdef int plain                  # the `Kind` for its shortest form on a last-write-wins key; FREE: it has none
 
 
@@ -64,6 +71,7 @@ def run_directly(bytes name not None, Py_ssize_t arity, *, bint reads, bint lww,
     if code == 0 or _DIRECT.count(None) < PLACES // 2:
         return                              # the node runs it
     direct.operation, direct.reads, direct.lww = each or name, reads, lww
+    direct.is_unlimited = direct.operation in UNLIMITED
     direct.bare = [[direct.operation]]
     direct.least = abs(arity)
     direct.most = arity if arity > 0 else WORDS_LIMIT if each else SINGLE_WORDS_MAX
@@ -111,6 +119,8 @@ cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
     cdef Hold hold
     if _must_wait(conn, key, direct.reads):
         return MUST_WAIT
+    if conn.gate is not None and (refusal := _admit_single(conn, direct, key)) is not None:
+        return _say(conn, _refusal(refusal))
     slot = _take_slot(conn, kind)
     if kind == PLAIN_GET:                   # these two are a get and a put as they are, and need no `KeyRequest`
         hold = _send_get(conn, slot, key)
@@ -128,6 +138,18 @@ cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
     if hold != HOLDS_NOTHING and conn.kinds[slot] == kind:      # else it has its reply already
         conn.buckets[slot] = _mark(conn, key, hold)
     return HANDLED
+
+
+cdef object _admit_single(RespConnection conn, Direct direct, bytes key):
+    """Admit the present command as `Gate.admit` does."""
+    cdef Py_ssize_t size = 0, i
+    if direct.is_unlimited:
+        return None
+    if direct.reads:
+        return conn.gate.admit(key, 1, 0, 0)
+    for i in range(1, conn.reader.count):
+        size += conn.reader.args[i].size
+    return conn.gate.admit(key, 0, 1, size)
 
 
 # ---- several keys
@@ -162,6 +184,8 @@ cdef int _begin_multi_key(RespConnection conn, Direct direct) except -1:
                 last[_key_at(conn, i)] = _word(conn, i + 1)
         batch.keys, batch.values = list(last), list(last.values())
     batch.direct, batch.atomic = direct, conn.atomic
+    if conn.gate is not None and (refusal := _admit_batch(conn, batch)) is not None:
+        return _say(conn, _refusal(refusal))
     batch.left = len(batch.keys)
     batch.requests = [None] * batch.left
     batch.marks = bytearray(batch.left)
@@ -169,6 +193,15 @@ cdef int _begin_multi_key(RespConnection conn, Direct direct) except -1:
     _keep(conn, batch.slot, batch)
     conn.batch = batch
     return HANDLED
+
+
+cdef object _admit_batch(RespConnection conn, MultiKeyCommand batch):
+    """Admit all keys of a command, or none."""
+    if batch.direct.is_unlimited:
+        return None
+    if batch.direct.reads:
+        return conn.gate.admit_all([(key, 1, 0, 0) for key in batch.keys])
+    return conn.gate.admit_all([(key, 0, 1, len(key) + len(value)) for key, value in zip(batch.keys, batch.values)])
 
 
 cdef inline bint _may_have_rivals(RespConnection conn, MultiKeyCommand batch) noexcept:

@@ -159,6 +159,11 @@ cdef bytes _refusal(error):
     return b"-ERR wrong number of arguments, or an argument is out of range\r\n"
 
 
+def error_reply(error):
+    """Return the reply for a `RequestError`."""
+    return _refusal(error).decode().rstrip()
+
+
 cdef bytes _line(str code, str message):
     message = message.replace("\r", " ").replace("\n", " ")
     return f"-{code} {message}\r\n".encode(errors="replace")

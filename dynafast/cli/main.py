@@ -122,6 +122,7 @@ _TASKS = {
     },
     "Maintain": {
         "upgrade": _Entry("upgrade", "Check that all members run this release."),
+        "limit": _Entry("limit", "Limit the rates and the stored bytes of a prefix."),
         "compact": _Entry("compact", "Erase deleted and expired data from the disks now."),
         "reset-clock": _Entry("clock", "Reset a stopped node's saved time to the system clock."),
         "completion": _Entry("completion", "Print a script for tab completion in bash, zsh or fish."),

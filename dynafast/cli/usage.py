@@ -42,10 +42,9 @@ def usage(
     if not separators or not separators.isascii():
         raise click.UsageError("--separators takes one or more ASCII characters, such as :/")
     with open_client(at, timeout) as client, reporting() as show_progress:
-        survey = Survey(
-            client._run, prefix=os.fsencode(prefix), separators=separators.encode(), depth=depth, limit=limit
-        )
-        for part in survey.read(whole=whole):
+        survey = Survey(os.fsencode(prefix), separators=separators, depth=depth, limit=limit, whole=whole)
+        while not survey.is_done:
+            part = client._run(survey.read_next)
             show_progress(Progress(step="measuring", keys=survey.total.keys, part=part if whole else None))
     if as_json:
         print_json(survey.report())

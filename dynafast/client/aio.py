@@ -36,6 +36,7 @@ from dynafast.client.transports import new_transport, run_tuned
 from dynafast.client.typed.aio import AsyncOverwritingView, AsyncTypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
+from dynafast.client.usage import Survey
 from dynafast.errors import DynafastError
 
 if TYPE_CHECKING:
@@ -668,6 +669,75 @@ class AsyncClient(AsyncLifecycle):
         section 11.
         """
         return await self._run(lambda call: call.ring(key, at=at))
+
+    # ---- tenants
+
+    async def usage(
+        self, prefix: bytes | str = b"", *, depth: int = 1, separators: str = ":/", limit: int = 10, whole: bool = False
+    ) -> dict[str, Any]:
+        """Return the keys and bytes under a prefix, as ``dynafast usage --json`` does.
+
+        Args:
+            prefix: only keys that begin with this count.
+            depth: how many parts after *prefix* make a group under "prefixes".
+            separators: each of these ASCII characters ends a part.
+            limit: the length of each list in the result.
+            whole: read all partitions. By default, the totals are estimated from a sample.
+        """
+        survey = Survey(prefix, separators=separators, depth=depth, limit=limit, whole=whole)
+        while not survey.is_done:
+            await self._run(survey.read_next)
+        return survey.report()
+
+    async def set_limit(
+        self,
+        prefix: bytes | str,
+        *,
+        reads: int | None = None,
+        writes: int | None = None,
+        bytes_per_second: int | None = None,
+        stored: int | None = None,
+        read_only: bool = False,
+        duration: float | timedelta | None = None,
+    ) -> None:
+        """Limit a prefix on all members, in place of any limit that it has. This needs an admin token.
+
+        A request beyond a rate raises `ThrottledError`, and any other refused write raises `LimitError`.
+
+        Args:
+            prefix: such as ``"t/13/"``; or ``"t/*/"``, which gives each tenant below ``t/`` a limit of its own.
+            reads: reads in a second. A scan or a range counts each record.
+            writes: writes in a second. Deletes and changes of an expiry do not count.
+            bytes_per_second: bytes that are written and read.
+            stored: writes are refused once a background count has found more bytes than this.
+            read_only: refuse all writes but deletes and changes of an expiry.
+            duration: seconds after which the limit is lifted; None: never.
+
+        Raises:
+            IncompleteChangeError: some members have not confirmed the limit. It is in force on the others.
+        """
+        await self._run(
+            lambda call: call.set_limit(
+                prefix,
+                reads=reads,
+                writes=writes,
+                bytes_per_second=bytes_per_second,
+                stored=stored,
+                read_only=read_only,
+                duration=duration,
+            )
+        )
+
+    async def clear_limit(self, prefix: bytes | str) -> bool:
+        """Remove the limit of a prefix, and return whether it had one. Raises as `set_limit` does."""
+        return await self._run(lambda call: call.clear_limit(prefix))
+
+    async def limits(self) -> dict[str, Any]:
+        """Return the limits in force with their present use, as ``dynafast limit list --json`` does.
+
+        The result has a row for each under "limits", and under "unreached" the members whose use is missing.
+        """
+        return await self._run(lambda call: call.limits())
 
     # ---- the members
 

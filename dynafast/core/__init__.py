@@ -16,5 +16,6 @@ from the ones above it in this list:
 * `transfer`: moves partitions between nodes.
 * `copies`: what backups, restores and standbys need of a node.
 * `admin`: the requests of operators.
+* `limits`: the limits on prefixes.
 * `redis`: Redis commands.
 """

@@ -30,7 +30,9 @@ from dynafast.dynamodb.streams import lifecycle
 from dynafast.dynamodb.tables import catalog, definitions
 from dynafast.dynamodb.tables.catalog import Record
 from dynafast.dynamodb.tables.schema import Definition, Index, KeySchema, Sized, Table
-from dynafast.errors import OverloadedError, RequestTimeoutError, UnavailableError, WriteUncertainError
+from dynafast.errors import OverloadedError, RequestTimeoutError, ThrottledError, UnavailableError, WriteUncertainError
+from dynafast.protocol.limits import THROTTLED_TRIES_MAX
+from dynafast.protocol.prefix_limits import Metering
 
 ATTEMPTS_COUNT = 4  # of one item
 RETRY_S = 0.5
@@ -305,7 +307,9 @@ class Restore:
         if self._expect_absent:  # then a first try without reading it is cheaper
             address = table.address(item.attributes)
             state, entries, _ = storage.plan(context, table, address, State(), item)
-            if (yield from indexes.write_indexed(envelope.store(address, state, 0, context.time()), entries)):
+            write = envelope.store(address, state, 0, context.time())
+            write.metering = Metering.CHECKED
+            if (yield from indexes.write_indexed(write, entries)):
                 return "written"
         try:
             yield from storage.change(context, table, item.attributes, decide)
@@ -363,7 +367,17 @@ def retried[T](attempt: Callable[[Any], Operation[T]], argument: Any) -> Operati
     """Run an operation that is safe to repeat, a few times if the cluster fails it for a passing cause."""
     for _ in range(ATTEMPTS_COUNT - 1):
         try:
-            return (yield from attempt(argument))
+            return (yield from _paced(attempt, argument))
         except _TRANSIENT:
             yield Pause(RETRY_S)
+    return (yield from _paced(attempt, argument))
+
+
+def _paced[T](attempt: Callable[[Any], Operation[T]], argument: Any) -> Operation[T]:
+    """Run an operation again whenever the rate of its table allows."""
+    for _ in range(THROTTLED_TRIES_MAX):
+        try:
+            return (yield from attempt(argument))
+        except ThrottledError as error:
+            yield Pause(error.retry_after)
     return (yield from attempt(argument))

@@ -4,6 +4,8 @@
 * `messages`: the types of the requests that nodes handle in Python, by subject.
 * `address`: the addresses of nodes.
 * `access`: what a caller may do.
+* `prefix_limits`: the limits that operators put on prefixes.
+* `lock_ids`: the values of locks.
 * `standby`: the role of a cluster.
 * `costs`: what requests cost a node.
 * `backoff`: how long to wait before a retry.
@@ -228,6 +230,9 @@ class Op(IntEnum):
     PROMISE = 131, "step", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SETTINGS = 196, "section changes", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SHARE = 197, "message", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    LIMITS = 200, "of_all", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    LIMIT_USE = 201, "rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    LIMIT_COUNT = 202, "partition cursor", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 
 # The requests of clients that wait for a node's budget. The others are cheap, wait on purpose, or are an operator's.
@@ -249,11 +254,12 @@ GONE = frozenset({Status.LEFT, Status.REMOVED})
 
 
 class Next(Enum):
-    """What the sender of a request does next after an error answer."""
+    """What the sender of a request does next after an error response."""
 
-    GIVE_UP = auto()  # every node would answer the same
+    GIVE_UP = auto()  # every node would respond the same
     ASK_ANOTHER = auto()
     WAIT = auto()  # ask another node, or this one again after a pause: the cause passes
+    SLOW_DOWN = auto()  # every node would respond the same until ``retry_after_ms`` is over
 
 
 class Meaning(NamedTuple):
@@ -296,6 +302,8 @@ ERRORS: dict[str, Meaning] = {
     "unknown-op": Meaning(Next.ASK_ANOTHER),  # while a cluster is upgraded, another node may know the operation
     "unavailable": Meaning(Next.ASK_ANOTHER),
     "overloaded": Meaning(Next.WAIT),
+    "throttled": Meaning(Next.SLOW_DOWN),
+    "limited": Meaning(),
     "starting": Meaning(Next.WAIT),
     "stopping": Meaning(Next.WAIT),
     "not-replica": Meaning(Next.WAIT, stale_ring=True),

@@ -36,6 +36,13 @@ SETTING_NAME_MAX = 1024
 SETTING_VALUE_MAX = 512
 CLEARED_MAX_COUNT = 2048  # tombstones in one section
 REVOKED_MAX_COUNT = 16_384  # names in the section of revocations
+LIMIT_PREFIX_MAX = 256  # of a limit, and of what its wildcard matches
+LIMIT_RATE_MAX = 10**9  # reads or writes in a second
+LIMIT_BYTES_MAX = 10**18  # in a second, or stored
+LIMIT_DURATION_MAX_S = 366 * 24 * 3600
+THROTTLED_TRIES_MAX = 240  # refusals in a row, after which a bulk call stops waiting for a rate
+TENANTS_MAX_COUNT = 65_536  # tenants of wildcards whose rates a node tracks at a time
+FULL_TENANTS_MAX_COUNT = 1024  # tenants that are refused at a time because they store too much
 WIRE_VERSION = 1
 
 # This rises with each release that adds to what a node can be asked. Release 0.6.0 states 1, and earlier ones none.

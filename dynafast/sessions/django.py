@@ -26,7 +26,7 @@ from django.core.signals import request_started, setting_changed
 
 from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.blocking import Client
-from dynafast.errors import ConfigError, TooLargeError, UnavailableError
+from dynafast.errors import ConfigError, ThrottledError, TooLargeError, UnavailableError
 from dynafast.sessions.identity import checked_logout_path
 from dynafast.sessions.ids import ID_FORM, ID_SIZE
 from dynafast.sessions.rules import Session, SessionEndedError, State
@@ -278,7 +278,7 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
 
     def _to_end(self, session_key: str | None) -> Session:
         """Do as `_loaded`, for a logout. Fallbacks can take a marker, even where they cannot serve a read."""
-        with suppress(UnavailableError):
+        with suppress(ThrottledError, UnavailableError):
             return self._loaded(session_key)
         return Session(session_key, State.UNKNOWN)
 

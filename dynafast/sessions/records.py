@@ -13,8 +13,9 @@ from dynafast._ext.clock import to_ms
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.misses import Miss, miss_in
 from dynafast.client.results import GetResult, PutResult
-from dynafast.errors import RefusedError, RequestError, UnavailableError, WriteUncertainError
+from dynafast.errors import RefusedError, RequestError, ThrottledError, UnavailableError, WriteUncertainError
 from dynafast.protocol import Op
+from dynafast.protocol.prefix_limits import Metering
 from dynafast.sessions.values import Marker, Save, decode, encode, same_change, winner
 
 SEARCH_S = 0.25  # for asking each replica about a session that a quorum has missed
@@ -61,7 +62,7 @@ class Records:
 
     def try_peek(self, key: bytes) -> Steps[Record]:
         """Do as `peek`, but count a key that cannot be read as hidden."""
-        with suppress(UnavailableError):
+        with suppress(ThrottledError, UnavailableError):
             return (yield from self.peek(key))
         return Record(miss=Miss.HIDDEN)
 
@@ -91,14 +92,14 @@ class Records:
             return False
         until_ms = last_ms if isinstance(record.value, Marker) else record.expires_ms
         with suppress(RequestError):  # the next read tries again
-            yield from self._send(key, encode(record.value), found.context, max(1, until_ms - to_ms(self._core.time)))
+            yield from self._store(key, record.value, found.context, max(1, until_ms - to_ms(self._core.time)))
         return True
 
     def put(self, key: bytes, value: Save | Marker, context: bytes | None, ttl_ms: int) -> Steps[PutResult | None]:
         """Put a value. If the key has too many siblings, merge them; return None if a marker then beats a save."""
         while True:
             try:
-                return (yield from self._send(key, encode(value), context, ttl_ms))
+                return (yield from self._store(key, value, context, ttl_ms))
             except RefusedError as error:
                 if error.code != "too-many-versions" or not self._call.has_time(0.0):
                     raise
@@ -117,14 +118,21 @@ class Records:
         if record.touchable is None:
             return False
         try:
-            yield from self._send(key, record.touchable, record.context, ttl_ms, only=True, touch=True)
+            yield from self._send(key, record.touchable, record.context, ttl_ms, Metering.EXEMPT, only=True, touch=True)
         except RefusedError as error:
             if error.code != "conflict":
                 raise
             return False
         return True
 
-    def _send(self, key: bytes, value: bytes, context: bytes | None, ttl_ms: int, **flags: bool) -> Steps[PutResult]:
+    def _store(self, key: bytes, value: Save | Marker, context: bytes | None, ttl_ms: int) -> Steps[PutResult]:
+        """Put a value. A marker ends a session, so it passes the limits on its prefix as a delete does."""
+        metering = Metering.EXEMPT if isinstance(value, Marker) else Metering.CHECKED
+        return self._send(key, encode(value), context, ttl_ms, metering)
+
+    def _send(
+        self, key: bytes, value: bytes, context: bytes | None, ttl_ms: int, metering: Metering, **flags: bool
+    ) -> Steps[PutResult]:
         """Send a put, and once more as a new write if the outcome stays unknown. At worst, that adds an equal sibling.
 
         The client's own retry must take effect once, so it needs replicas that a new write can do without.
@@ -132,7 +140,8 @@ class Records:
 
         def attempt() -> Exchange[PutResult]:
             _, options = self._call._change_options()
-            return self._call._writing(PutResult, key, value, context, {**options, **flags, "ttl": ttl_ms}, None)
+            write_id = metering.write_id(self._core.random.randbytes)
+            return self._call._writing(PutResult, key, value, context, {**options, **flags, "ttl": ttl_ms}, write_id)
 
         try:
             return (yield from attempt())

@@ -34,7 +34,7 @@ from hashlib import blake2b
 from dynafast._ext.clock import MAX_OFFSET_MS, to_ms
 from dynafast.client.calls import Call
 from dynafast.client.calls.misses import Miss
-from dynafast.errors import DynafastError, UnavailableError
+from dynafast.errors import DynafastError, ThrottledError, UnavailableError
 from dynafast.protocol.limits import SUSPICION_MAX_MS, TIMEOUT_MAX_MS
 from dynafast.sessions.ids import ID_SIZE, dated_id, is_dated_in, is_id, login_of, next_id, original_id, stand_in_id
 from dynafast.sessions.records import Record, Records, Steps
@@ -166,7 +166,8 @@ class Rules:
 
     def _marker(self, key: bytes) -> Steps[Marker | None]:
         """Return the marker of a key, to learn what other requests have done since this one loaded the session."""
-        with suppress(UnavailableError):  # fallbacks can take a write even where they cannot serve a read
+        # Fallbacks can take a write even where they cannot serve a read, and a marker passes a limit that stops reads.
+        with suppress(ThrottledError, UnavailableError):
             if isinstance(value := (yield from self._records.read(key)).value, Marker):
                 return value
         return None

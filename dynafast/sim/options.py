@@ -58,6 +58,7 @@ class Options:
     visitors: int = 0  # of a web site, beside the clients
     redis_users: int = 0  # who set and delete ordinary keys, beside the clients
     counter_users: int = 0  # programs that add to counters, beside the clients
+    tenants: int = 0  # who write while an operator limits them, beside the clients
     pipeline_users: int = 0  # who send pipelines of Redis commands, beside the clients
     lease_users: int = 0  # who renew atomic values or let them expire, beside the clients
     client_distance_ms: int = 0  # how long bytes take between every other program and any node
@@ -94,7 +95,7 @@ class Options:
     @property
     def has_crowds(self) -> bool:
         """Whether there are users whose ordinary keys have no history."""
-        return bool(self.visitors or self.redis_users or self.counter_users or self.pipeline_users)
+        return bool(self.visitors or self.redis_users or self.counter_users or self.pipeline_users or self.tenants)
 
     @property
     def hosts(self) -> int:

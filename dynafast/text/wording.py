@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from typing import Any
 
 from dynafast.protocol.tables import JANITOR_KEY, shard_of
@@ -10,6 +11,7 @@ from dynafast.protocol.tables import JANITOR_KEY, shard_of
 _SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 
 UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
+_SIZE = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,12})?) ?(?:(?:([KMGT])(i)?)?B)?", re.IGNORECASE | re.ASCII)
 _DURATION_PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,12})?) ?(ms|min|[smhdw]) ?")
 
 OVERLOAD_WARNING = "this node refused requests as overloaded in the last minute"  # a cause and a remedy follow
@@ -39,6 +41,16 @@ def size_text(size: int) -> str:
             return f"{number:.0f} {unit}" if unit == "B" or number >= 99.5 else f"{number:.1f} {unit}"
         number /= 1000
     return f"{number:.1f} TB"
+
+
+def parse_size(text: str) -> int | None:
+    """Return the bytes in a text such as "500", "1.5 MB" or "2GiB"; None if it is no size."""
+    found = _SIZE.fullmatch(text)
+    if found is None:
+        return None
+    number, multiple, is_binary = found.groups()
+    factor = (1024 if is_binary else 1000) ** (1 + "KMGT".index(multiple.upper())) if multiple else 1
+    return round(Decimal(number) * factor)
 
 
 def duration_text(seconds: int) -> str:

@@ -52,7 +52,9 @@ async def _metrics(request: Request) -> Response:
         raise
     except DynafastError:
         state = None  # a scrape that fails would look like a dead web process
-    body, content_type = metrics.render(state, request.headers.get("accept", ""), request.app.state.expires_in_s())
+    limits = [] if state is None else await view.limits()
+    accept = request.headers.get("accept", "")
+    body, content_type = metrics.render(state, accept, request.app.state.expires_in_s(), limits)
     return Response(body, headers={"Content-Type": content_type})
 
 

@@ -1,6 +1,6 @@
 """``/metrics``: the figures of all nodes for Prometheus, collected anew at each scrape."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
@@ -13,7 +13,7 @@ from dynafast.protocol import ERRORS
 from dynafast.text.wording import CERTIFICATE_WARNING, OVERLOAD_WARNING
 from dynafast.web.view import State
 
-Told = Mapping[str, Any]  # a node's answer to STATUS
+Told = Mapping[str, Any]  # a node's response to STATUS
 
 _FIRST_BIT, _LAST_BIT = 13, 36  # the first range of latencies ends at 2**13 ns, the last begins at 2**36 ns
 
@@ -56,7 +56,7 @@ def _warnings(told: Told) -> int:
     return sum(not text.startswith((OVERLOAD_WARNING, f"{CERTIFICATE_WARNING} expires")) for text in own)
 
 
-# Name, help, and the value in a node's answer to STATUS; None: the node does not tell it.
+# Name, help, and the value in a node's response to STATUS; None: the node does not tell it.
 GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_keys", "Estimated keys of the node, including tombstones and recent overwrites.", _own("keys")),
     ("dynafast_stored_bytes", "Size of the node's data.", _own("bytes")),
@@ -174,10 +174,11 @@ def histogram(buckets: Iterable[int]) -> list[tuple[str, float]]:
 
 
 class _States(Collector):
-    """Turns the state of a cluster into metrics; None: no node answers."""
+    """Turns the state of a cluster into metrics; None: no node responds."""
 
-    def __init__(self, state: State | None, expires_in_s: int | None) -> None:
+    def __init__(self, state: State | None, expires_in_s: int | None, limits: Sequence[Mapping[str, Any]]) -> None:
         self._state, self._expires_in_s = state, expires_in_s
+        self._limits = limits
 
     def collect(self) -> Iterator[Metric]:
         state = self._state
@@ -205,6 +206,7 @@ class _States(Collector):
         yield from _hints(state)
         yield from _requests(state)
         yield _closed_connections(state)
+        yield from _limits(self._limits)
 
 
 def _health(state: State) -> Iterator[Metric]:
@@ -277,12 +279,43 @@ def _closed_connections(state: State) -> Metric:
     return closed
 
 
-def render(state: State | None, accept: str, expires_in_s: int | None = None) -> tuple[bytes, str]:
+def _limits(rows: Sequence[Mapping[str, Any]]) -> Iterator[Metric]:
+    """Describe the limits on prefixes. No label names a tenant of a wildcard, since that is a part of a key."""
+    bound = GaugeMetricFamily("dynafast_limit", "What a limit allows each of its tenants.", labels=["prefix", "kind"])
+    use = GaugeMetricFamily("dynafast_limit_use", "What its busiest tenant uses of that.", labels=["prefix", "kind"])
+    full = GaugeMetricFamily("dynafast_limit_full_tenants", "Its tenants that store too much.", labels=["prefix"])
+    counted = CounterMetricFamily(
+        "dynafast_limit_counted", "What the node has counted against a rate.", labels=["node", "prefix", "kind"]
+    )
+    refused = CounterMetricFamily(
+        "dynafast_limit_refused", "Requests that the node has refused for a limit.", labels=["node", "prefix"]
+    )
+    for row in rows:
+        prefix = row["prefix"]
+        for kind in ("reads", "writes", "bytes", "stored", "read_only"):
+            if row[kind]:
+                bound.add_metric([prefix, kind], float(row[kind]))
+            if row["use"].get(kind) is not None:
+                use.add_metric([prefix, kind], float(row["use"][kind]))
+        if row["stored"]:
+            full.add_metric([prefix], float(len(row["full"])))
+        for node, totals in row["totals"].items():
+            refused.add_metric([node, prefix], float(totals["refused"]))
+            for kind in ("reads", "writes", "bytes"):
+                if row[kind]:
+                    counted.add_metric([node, prefix, kind], float(totals[kind]))
+    yield from (bound, use, full, counted, refused)
+
+
+def render(
+    state: State | None, accept: str, expires_in_s: int | None = None, limits: Sequence[Mapping[str, Any]] = ()
+) -> tuple[bytes, str]:
     """Return the metrics in the format that a scraper asks for with *accept*, and the content type.
 
-    *expires_in_s* is the time left of the dashboard's own certificate, if it has one.
+    *expires_in_s* is the time left of the dashboard's own certificate, if it has one. *limits* are the rows of
+    `Client.limits`.
     """
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(_States(state, expires_in_s))
+    registry.register(_States(state, expires_in_s, limits))
     encode, content_type = choose_encoder(accept)
     return encode(registry), content_type

@@ -25,6 +25,8 @@ _STATUSES = {
     "feed-gap": HTTPStatus.GONE,
     "unauthenticated": HTTPStatus.UNAUTHORIZED,
     "forbidden": HTTPStatus.FORBIDDEN,
+    "throttled": HTTPStatus.TOO_MANY_REQUESTS,
+    "limited": HTTPStatus.TOO_MANY_REQUESTS,
     "unknown-op": HTTPStatus.NOT_IMPLEMENTED,
     "cross-origin": HTTPStatus.FORBIDDEN,
     "not-found": HTTPStatus.NOT_FOUND,

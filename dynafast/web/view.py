@@ -216,6 +216,17 @@ class View:
         begin = partial(top_of, nodes=members, prefix=prefix, limit=TOP_ROWS, timeout=RESPONSE_S)
         return await self._fresh(prefix, partial(self.client._run, begin))
 
+    async def limits(self) -> list[Json]:
+        """Return the rows of `Client.limits`; none if the client's region does not respond."""
+        try:
+            listed = await self._fresh(
+                "limits", partial(self.client._run, lambda call: call.limits(timeout=RESPONSE_S))
+            )
+        except DynafastError:
+            return []
+        rows: list[Json] = listed["limits"]
+        return rows
+
     async def _fresh(self, subject: object, collect: Callable[[], Awaitable[Json]]) -> Json:
         """Return a report on a *subject*. All who ask within `FRESH_S` share one."""
         async with self._reports_lock:

@@ -109,6 +109,7 @@ def test_only_these_operations_need_no_admin() -> None:
         "WIDE_LOCAL_PAGE",
         "TOP",
         "USAGE",
+        "LIMITS",
     }
     assert {op.name for op in Op if op.right < Level.WRITE} == reading
     assert {op.name for op in Op if op.right is Level.WRITE} == {
@@ -126,7 +127,10 @@ def test_no_row_with_a_key_claims_to_reach_none() -> None:
     assert [op for op in Op if "key" in op.fields and op.scope is Scope.NO_KEYS] == []
 
 
-@pytest.mark.parametrize("op", [op for op in Op if op.scope is Scope.HANDLER], ids=lambda op: op.name)
+# LIMITS names no keys. It leaves out the limits of other prefixes, which test_prefix_limits.py checks.
+@pytest.mark.parametrize(
+    "op", [op for op in Op if op.scope is Scope.HANDLER and op is not Op.LIMITS], ids=lambda op: op.name
+)
 def test_a_handler_that_limits_a_request_itself_refuses_other_prefixes(op: Op) -> None:
     assert refusal(connect(Caller(Role.CLIENT, op.right, PREFIX)), op, ASKS_FOR_OUTSIDE[op]) == "forbidden"
 

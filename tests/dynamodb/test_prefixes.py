@@ -10,7 +10,6 @@ import redis
 import dynafast
 from dynafast.cli.main import main
 from dynafast.client.calls.apply import State
-from dynafast.client.usage import Survey
 from dynafast.copies.backups.directory import Directory
 from dynafast.copies.backups.series import Backups
 from dynafast.errors import AccessDeniedError
@@ -225,9 +224,8 @@ def test_a_token_keeps_the_keys_that_are_nearly_those_of_a_table(carts):
 
 def test_statistics_have_a_table_only_under_its_name(client, carts, db):
     def usage(reader, prefix):
-        survey = Survey(reader._run, prefix=prefix, separators=b"/", depth=1, limit=100)
-        list(survey.read(whole=True))
-        return {(row["kind"], row["prefix"]) for row in survey.report()["prefixes"]}
+        report = reader.usage(prefix, separators="/", limit=100, whole=True)
+        return {(row["kind"], row["prefix"]) for row in report["prefixes"]}
 
     own = {("ordinary", "cart/"), ("atomic items", "cart/")}
     assert usage(client, b"cart/") == usage(carts, b"") == own

@@ -15,14 +15,14 @@ from dynafast.client.calls.bulk import batches
 from dynafast.client.calls.defaults import Defaults
 from dynafast.client.calls.items import ItemCalls
 from dynafast.client.calls.keys import KeyCalls
+from dynafast.client.calls.limits import LimitCalls
 from dynafast.client.calls.restore import RestoreCalls
-from dynafast.client.calls.settings import SettingsCalls
 from dynafast.client.results import Resolver
 
 __all__ = ["CHECK_S", "Call", "CallSteps", "Defaults", "Run", "Step", "asked", "batches"]
 
 
-class Call(KeyCalls, ItemCalls, RestoreCalls, ApplyCalls, SettingsCalls):
+class Call(KeyCalls, ItemCalls, RestoreCalls, ApplyCalls, LimitCalls):
     """One call of a client. Each public method begins one kind of call, and returns its steps.
 
     `Caller` describes the arguments.

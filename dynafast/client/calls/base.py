@@ -1,24 +1,30 @@
 """What all kinds of calls share: their steps, their deadline, and requests to a chosen node."""
 
 from collections.abc import Callable, Generator, Sequence
+from contextlib import suppress
 from datetime import timedelta
-from typing import Any, final
+from functools import partial
+from typing import Any, cast, final
 
 from dynafast._ext.client.arguments import read_options, write_options
 from dynafast._ext.client.caller import Caller
 from dynafast._ext.client.exchange import Exchange, Steps, Wait
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.clock import to_seconds
-from dynafast.client.results import AtomicValue, GetResult
+from dynafast.client.results import AtomicValue, GetResult, PutResult
 from dynafast.client.secure import SCHEME
-from dynafast.errors import AccessDeniedError, DynafastError, PeerProtocolError
+from dynafast.errors import AccessDeniedError, DynafastError, PeerProtocolError, ThrottledError
 from dynafast.protocol.address import parse_address
+from dynafast.protocol.limits import THROTTLED_TRIES_MAX
 from dynafast.security.tokens import check_may_write
 
 BATCH_COUNT = 128  # keys of one bulk call that reads values, whose sizes it cannot know
 WRITES_COUNT = 512  # keys of one bulk call that writes: as many as a connection carries at a time
 TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
 TTL_MIN_S = 0.001
+TIMEOUT_MIN_S = 0.1
+# After a rate has refused requests of a bulk call, it sends twice as many as have passed, and at least so many.
+THROTTLED_COUNT = 8
 # After these refusals of its write, an update reads again.
 BEGINS_AGAIN = ("conflict", "future-time")
 
@@ -130,6 +136,56 @@ class BaseCalls(Caller):
         """Let a part of this call have *timeout* seconds of its own; None: the timeout of the client."""
         self._limit(self._core.timeout_s if timeout is None else timeout)
 
+    def _paced[RequestT](
+        self, send: Callable[[list[RequestT]], Steps[list[Any]]], requests: Sequence[RequestT]
+    ) -> Generator[Step, Any, list[Any]]:
+        """Return the response or the error of each request. Those that a rate refuses are sent again when it allows.
+
+        *send* begins some of the requests together. The pauses do not count against the call's timeout. The call gives
+        up once `THROTTLED_TRIES_MAX` tries in a row have got nothing through.
+        """
+        timeout_s = max(self._deadline - self.after(0), TIMEOUT_MIN_S)
+        responses = yield from send(list(requests))
+        waiting = [number for number, response in enumerate(responses) if type(response) is ThrottledError]
+        passed = len(responses) - len(waiting)
+        refused = waiting
+        tries = 0
+        while waiting and tries < THROTTLED_TRIES_MAX and not self._core.closed:
+            if refused:
+                pause_s = min(responses[number].retry_after for number in refused)
+                yield Wait(self.after(pause_s + self.random(pause_s / 4)), None)
+            some = waiting[: max(THROTTLED_COUNT, 2 * passed)]
+            self._limit(timeout_s)
+            for number, response in zip(some, (yield from send([requests[number] for number in some])), strict=True):
+                responses[number] = response
+            refused = [number for number in some if type(responses[number]) is ThrottledError]
+            # The refused ones come last, so that one tenant's requests do not hold up those of others.
+            waiting = waiting[len(some) :] + refused
+            passed = len(some) - len(refused)
+            tries = 0 if passed else tries + 1
+        return responses
+
+    def _paced_together(
+        self, begin: Callable[..., Exchange[Any]], requests: Sequence[tuple[Any, ...]]
+    ) -> Generator[Step, Any, list[Any]]:
+        """Do as `_together`, at the pace that the limits on the keys allow."""
+        return self._paced(partial(self._together, begin), requests)
+
+    def _paced_writes(
+        self, writes: Sequence[tuple[bytes, bytes, None]], options: dict[str, object]
+    ) -> Generator[Step, Any, list[Any]]:
+        """Do as `_writing_all`, at the pace that the limits on the keys allow."""
+        return self._paced(lambda some: self._writing_all(PutResult, some, options), writes)
+
+    def _paced_one[ResponseT](self, begin: Callable[[], Exchange[ResponseT]]) -> Generator[Step, Any, ResponseT]:
+        """Return the response to one request of a bulk call, or raise its error."""
+        with suppress(ThrottledError):
+            return (yield from begin())
+        [response] = yield from self._paced_together(begin, [()])
+        if isinstance(response, DynafastError):
+            raise response
+        return cast("ResponseT", response)
+
     def _in_parts[ReadT: (Done, GetResult)](
         self,
         begin: Callable[..., Exchange[ReadT]],
@@ -149,7 +205,7 @@ class BaseCalls(Caller):
             some, waiting = waiting[:count], waiting[count:]
             self._renew_limit(timeout)
             size, failed = 1, []
-            responses = yield from self._together(begin, [requests[number] for number in some])
+            responses = yield from self._paced_together(begin, [requests[number] for number in some])
             for number, response in zip(some, responses, strict=True):
                 found[number] = response
                 if isinstance(response, DynafastError):
@@ -163,8 +219,9 @@ class BaseCalls(Caller):
 
     def _done(self, at: str | None, request: Request, *, effect: bool = False) -> Generator[Step, Any, dict[str, Any]]:
         only = None if at is None else str(parse_address(at.strip().removeprefix(SCHEME)))
-        exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, effect=effect, only=only)
-        response = yield from exchange
+        response: Done = yield from self._paced_one(
+            lambda: Exchange(self._core, request, self._deadline, self._owner, effect=effect, only=only)
+        )
         if not isinstance(response.result, dict):
             raise PeerProtocolError("the node's response is not a map")
         return response.result

@@ -64,7 +64,7 @@ class BulkCalls(BaseCalls):
         if overwrite:  # only the last value of a key counts, and an earlier one that is sent again must not overtake it
             items = list(dict(items).items())
         self._limit(timeout)
-        written = yield from self._writing_all(PutResult, [(key, value, None) for key, value in items], options)
+        written = yield from self._paced_writes([(key, value, None) for key, value in items], options)
         note_failures(failed, [key for key, _ in items], written)
 
     def delete_many(

@@ -186,11 +186,14 @@ class ItemCalls(BulkCalls, ScanCalls):
         """Read one page. *options* are those of RANGE, with ``sloppy`` and ``degrade`` as for a get."""
         options = dict(options)
         sloppy = bool(options.pop("sloppy", True)) and "pr" not in options and not items.atomic
-        request = Request(Op.RANGE, (items.key,), options, timed=True)
-        exchange: Exchange[Done] = Exchange(
-            self._core, request, self._deadline, self._owner, key=items.head, sloppy_range=sloppy
-        )
-        response = yield from exchange
+
+        def begin() -> Exchange[Done]:
+            request = Request(Op.RANGE, (items.key,), options, timed=True)
+            return Exchange(self._core, request, self._deadline, self._owner, key=items.head, sloppy_range=sloppy)
+
+        # The first page of a read is refused like a get. Later pages, and those for deletes and renewals, can wait.
+        is_bulk = options.get("cursor") is not None or options.get("rows") == "contexts"
+        response = yield from self._paced_one(begin) if is_bulk else begin()
         match response.result:
             case [rows, None | bytes() as cursor, time, primaries, *more] if is_uint(primaries):
                 fallbacks = more[0] if more and is_uint(more[0]) else 0
@@ -231,13 +234,16 @@ class ItemCalls(BulkCalls, ScanCalls):
 
         keys = items.wire_keys([item for item, _ in pairs], failed)
         valid = [pair for pair in pairs if pair[0] in keys]
+        # Only the last value of an item counts, and an earlier one that is sent again must not overtake it.
+        if overwrite or items.atomic:
+            valid = list(dict(valid).items())
         self._limit(timeout)
         written: list[Any]
         if items.atomic:
-            written = yield from self._together(set_atomic, [(keys[item], value) for item, value in valid])
+            written = yield from self._paced_together(set_atomic, [(keys[item], value) for item, value in valid])
         else:
             writes = [(keys[item], value, None) for item, value in valid]
-            written = yield from self._writing_all(PutResult, writes, options)
+            written = yield from self._paced_writes(writes, options)
         note_failures(failed, [item for item, _ in valid], written)
 
     def delete_items(

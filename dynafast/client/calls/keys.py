@@ -9,7 +9,7 @@ from dynafast._ext.client.exchange import Wait
 from dynafast.client.calls.base import BEGINS_AGAIN, BaseCalls, CallSteps, Step, asked
 from dynafast.client.calls.misses import may_delete_unread, unproven_miss
 from dynafast.client.results import GetResult, PutResult, lww
-from dynafast.errors import OverloadedError, RefusedError, UnavailableError
+from dynafast.errors import OverloadedError, RefusedError, ThrottledError, UnavailableError
 
 CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
 
@@ -79,7 +79,7 @@ class KeyCalls(BaseCalls):
             options["overwrite"] = True
         try:
             found = yield from self._reading(GetResult, key, reads)
-        except UnavailableError as error:
+        except (ThrottledError, UnavailableError) as error:
             if not (overwrite and may_delete_unread(error, reads)):
                 raise
             yield from self._writing(PutResult, key, None, None, options, None)

@@ -106,7 +106,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 writes.append((PutResult, key, as_value(version.value), None, options, id))
             begun.update(keys)
             self._renew_limit(None)
-            for key, response in zip(keys, (yield from self._together(self._writing, writes)), strict=True):
+            for key, response in zip(keys, (yield from self._paced_together(self._writing, writes)), strict=True):
                 if isinstance(response, RefusedError) and response.code == "conflict":
                     outcomes[key] = "left"  # the cluster has the key, or has deleted it
                 elif isinstance(response, DynafastError):
@@ -158,7 +158,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 options["ttl"] = min(max(1, to_ms(version.end - self._core.time)), TTL_MAX_MS)
             asked.append((stored.removeprefix(ATOMIC_PREFIX), "set", version.value, options, drawn.read(16)))
         self._renew_limit(None)
-        for key, response in zip(wanted, (yield from self._together(self._changing, asked)), strict=True):
+        for key, response in zip(wanted, (yield from self._paced_together(self._changing, asked)), strict=True):
             if not isinstance(response, DynafastError):
                 result: Any = self._changed_to(response)[0] if key.startswith(_ATOMIC_RESERVED) else None  # of LOAD
                 refused = isinstance(result, list) and result != ["OK"]

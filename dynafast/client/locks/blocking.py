@@ -14,7 +14,6 @@ from dynafast._ext.client.limiter import URGENT
 from dynafast._ext.client.process import current_process
 from dynafast.client.calls.bulk import WRITE_SIZE
 from dynafast.client.locks.decorators import decorated
-from dynafast.client.locks.ids import new_id
 from dynafast.client.locks.tenure import Tenure
 from dynafast.client.transports import Transport
 from dynafast.errors import (
@@ -25,9 +24,11 @@ from dynafast.errors import (
     NotReachedError,
     OverloadedError,
     RequestTimeoutError,
+    ThrottledError,
     UnavailableError,
     WriteUncertainError,
 )
+from dynafast.protocol.lock_ids import new_id
 
 # A waiter pauses for a random time between two tries. The longest pause is a share of its wait so far, within bounds,
 # so that a short wait ends promptly, and a standby that waits for days costs little.
@@ -39,7 +40,15 @@ RENEWAL_SHARE = 1 / 3
 RETRY_SHARE = 1 / 20
 
 # A waiter continues after these errors.
-_PASSING = (LockHeldError, NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError, WriteUncertainError)
+_PASSING = (
+    LockHeldError,
+    NotReachedError,
+    OverloadedError,
+    RequestTimeoutError,
+    ThrottledError,
+    UnavailableError,
+    WriteUncertainError,
+)
 
 
 class Lock:
@@ -118,7 +127,7 @@ class Lock:
                 raise RuntimeError("this lock object is in use: call lock() again for each thread, task or inner block")
             cleanup.callback(self._in_use.release)
             cleanup.enter_context(self._transport.needed())
-            tenure = Tenure(self._name, new_id(self._transport._core.random))
+            tenure = Tenure(self._name, new_id(self._transport._core.random.randbytes))
             try:
                 token = self._wait(tenure)
                 if self._renews:

@@ -12,6 +12,7 @@ from typing import Any
 from dynafast._ext.client.process import current_process
 from dynafast.client.atomic_calls import change, read
 from dynafast.client.calls import Call, Step
+from dynafast.client.calls.atomic import atomic_value
 from dynafast.errors import DynafastError, LockHeldError, LockLostError, RefusedError, WriteUncertainError
 
 
@@ -96,7 +97,8 @@ class Tenure:
 
     def _find_again(self, call: Call) -> Generator[Step, Any]:
         """Learn the key's present version and expiry. Raises `LockLostError` unless it has this holder's id."""
-        found = yield from read(call, self._name)
+        # As a retry, the read passes any limit on the lock's prefix.
+        found = atomic_value(*(yield from call.change(self._name, "get", None, {"repeat": True}, timeout=None))[:3])
         if found.value != self._id:
             self.is_lost = True
             raise LockLostError(

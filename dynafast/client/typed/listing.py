@@ -4,9 +4,9 @@ from typing import Any
 
 from dynafast._ext.keys import item_key
 from dynafast.client.feed import Change
-from dynafast.client.locks.ids import is_lock_id, may_be_unmarked_id
 from dynafast.client.results import AtomicValue
 from dynafast.client.typed.values import Coder
+from dynafast.protocol.lock_ids import is_lock_id, may_be_unmarked_id
 from dynafast.protocol.tables import is_row
 
 

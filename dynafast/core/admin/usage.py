@@ -84,6 +84,12 @@ class Usage(RequestHandler):
         return {"rows": rows, "cursor": cursor}
 
 
+def live_size(object_key: bytes, record: Record, now: int) -> int:
+    """Return the bytes of a record's name and values, as USAGE counts them; 0 if it has no value."""
+    sizes = _value_sizes(object_key, record, now)
+    return _name_size(object_key, user_key(object_key[8:])[1]) + sum(sizes) if sizes else 0
+
+
 def _name_size(object_key: bytes, name: bytes) -> int:
     """Return the length of a key's *name*, or for an item that of its own name."""
     start = item_start(object_key, 8)

@@ -10,7 +10,9 @@ from itertools import repeat
 from typing import Any
 
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value
+from dynafast._ext.wire.gate import Gate
 from dynafast._ext.wire.resp import ALTERNATIVE, reply_size
+from dynafast.core.redis.limiting import admit_operations, script_operation
 from dynafast.core.redis.operations import joined, operation_of, spread, still_missing
 from dynafast.core.redis.replies import Reply, is_error
 from dynafast.core.redis.reply_budget import FREE_SIZE, ReplyBudget
@@ -85,6 +87,19 @@ def _check_keys(session: Session, row: Command, work: Spread) -> None:
 def keys_of(job: Job) -> list[bytes]:
     """Return the stored keys that a job uses."""
     return [key for key, _ in job.work.operations] if isinstance(job.work, Spread) else []
+
+
+def admit_jobs(gate: Gate, jobs: list[Job]) -> None:
+    """Admit commands together, before any of them runs. Raises LimitError."""
+    operations = []
+    for job in jobs:
+        for key, operation in job.work.operations if isinstance(job.work, Spread) else ():
+            if isinstance(operation, Call):
+                operation.is_admitted = True
+                operations.append((key, script_operation(operation.arguments, writes=operation.mode == "write")))
+            else:
+                operations.append((key, operation))
+    admit_operations(gate, operations)
 
 
 def run_single(session: Session, row: Command, words: Words, key: bytes) -> Steps:

@@ -2,7 +2,7 @@
 
 from dynafast._ext.data.values import CommandError, UnsupportedError
 from dynafast._ext.wire.resp import WORD_COST
-from dynafast.core.redis.execution import check_operations, job_of, keys_of, needs_atomic, not_atomic, run
+from dynafast.core.redis.execution import admit_jobs, check_operations, job_of, keys_of, needs_atomic, not_atomic, run
 from dynafast.core.redis.replies import NULL_ARRAY, Reply
 from dynafast.core.redis.session import Session, Watch
 from dynafast.core.redis.steps import Part, Plan, Steps, at_once
@@ -91,6 +91,8 @@ def execute(session: Session, _args: Words) -> Plan:
 
 def _execute(session: Session) -> Steps:
     try:
+        if session.connection.gate is not None:
+            admit_jobs(session.connection.gate, session.queue)
         replies = yield from run(session, session.queue, session.watch)
     finally:
         session.end_transaction()

@@ -11,6 +11,7 @@ from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.data.envelope import Lock, State
 from dynafast.dynamodb.steps import Address, Context, Operation, Read, Write, perform, together, try_all
 from dynafast.dynamodb.tables.schema import Index, Table
+from dynafast.errors import LimitError
 
 FORMAT = b"DE1"
 MARK_SIZE = 8
@@ -59,7 +60,11 @@ def write_indexed(write: Write, entries: list[Address]) -> Operation[int | None]
         if write.version is None:
             return None
         yield from add(entries, write.address, write.version)
-    version: int | None = yield write
+    try:
+        version: int | None = yield write
+    except LimitError:
+        yield from discard(entries)
+        raise
     if version is None and entries:
         yield from discard(entries)
     return version

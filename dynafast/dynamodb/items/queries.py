@@ -25,6 +25,7 @@ from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Index, Sized, Table, shard_keys
 from dynafast.errors import DynafastError
 from dynafast.protocol.limits import AHEAD_MAX_COUNT
+from dynafast.protocol.prefix_limits import Metering
 
 PAGE_SIZE = 1024 * 1024  # a page ends with the item that reaches this size
 ROWS_MAX_COUNT = 1000  # of one range read
@@ -62,17 +63,24 @@ class _Reader:
         self._fetch_count = FETCH_FIRST_COUNT
         self._skipped = 0
         self._may_delete = True
+        self._has_begun = False
 
     def steps(
         self, shards: Iterable[bytes], start: bytes, stop: bytes | None, *, reverse: bool = False
     ) -> list[ReadRange]:
         """Return the first read of a range in each of some shards, which are given by their keys."""
         wanted = ROWS_MAX_COUNT if self._limit is None else min(self._limit - len(self.items), ROWS_MAX_COUNT)
-        return [ReadRange(shard, start, stop, wanted, reverse) for shard in shards]
+        steps = [ReadRange(shard, start, stop, wanted, reverse, metering=Metering.GRANTED) for shard in shards]
+        # A rate can refuse only the first read, or a page that needs many would never be finished.
+        if not self._has_begun:
+            steps[0].metering = Metering.CHECKED
+        self._has_begun = True
+        return steps
 
     def read(self, step: ReadRange, first: tuple[Rows, Any] | None = None) -> Operation[None]:
         """Add the items of a range until the page is full. *first* is the result of *step*, if it was performed."""
         rows, step.cursor = first or (yield step)
+        step.metering = Metering.GRANTED
         while True:
             if self._index is None:
                 yield from self._add_items(step.key, rows)

@@ -16,6 +16,7 @@ from dynafast.dynamodb.streams import outbox
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized, Table
 from dynafast.errors import AccessDeniedError, DynafastError, WriteUncertainError
+from dynafast.protocol.prefix_limits import Metering
 
 Decide = Callable[[Sized | None], tuple[Sized | None, Response]]
 
@@ -31,7 +32,7 @@ class Change(NamedTuple):
 def get(context: Context, table: Table, key: Item) -> Operation[Sized | None]:
     """Return the item with these key attributes. The read is linearizable."""
     address = table.address(key)
-    value, version = yield Read(address)
+    value, version = yield Read(address, is_counted=True)
     if value is not None and value[:3] in envelope.STATES:
         item = envelope.item_in(value)
     else:
@@ -81,7 +82,8 @@ def _change(context: Context, table: Table, address: Address, decide: Decide) ->
                 return response, table.epoch
             planned = plan(context, table, address, old, item)
             planned.state.receipts = receipts.added(context, planned.state.receipts, response, item)
-            if (yield from _apply(context, address, planned, version)):
+            metering = Metering.EXEMPT if item is None else Metering.CHECKED
+            if (yield from _apply(context, address, planned, version, metering)):
                 return response, table.epoch
         yield from retries.pause(_contended())
 
@@ -100,7 +102,7 @@ def refuse(context: Context, address: Address, old: State, version: int, error: 
     if old.expires is not None and now > envelope.kept_until(old.expires, old.receipts):
         stored = lapsed(kept, now)  # or refusals would keep an expired item alive
     try:
-        written = yield envelope.store(address, stored, version, now)
+        written = yield replace(envelope.store(address, stored, version, now), metering=Metering.CHECKED)
     except AccessDeniedError:  # then no copy of the request can write
         return True
     if written is not None:
@@ -163,9 +165,11 @@ def plan(
     return Change(new, *indexes.mark(context, table, address.name, old, new)) if table.indexes else Change(new, [], [])
 
 
-def _apply(context: Context, address: Address, planned: Change, version: int) -> Operation[bool]:
+def _apply(context: Context, address: Address, planned: Change, version: int, metering: Metering) -> Operation[bool]:
     now = context.time()
-    writing = indexes.write_indexed(envelope.store(address, planned.state, version, now), planned.added)
+    write = envelope.store(address, planned.state, version, now)
+    write.metering = metering
+    writing = indexes.write_indexed(write, planned.added)
     written = yield from writing if version else preparing(context, planned.added, writing)  # beside the placeholder
     if written is None:
         return False
@@ -202,7 +206,7 @@ def refresh(context: Context, table: Table, address: Address) -> Operation[None]
             table = yield from reloaded(context, table)
         expired = old.epoch == table.epoch and outbox.has_expired(old, context.time())
         planned = plan(context, table, address, old, None if expired else old.item, expired=expired)
-        if (yield from _apply(context, address, planned, version)):
+        if (yield from _apply(context, address, planned, version, Metering.EXEMPT)):
             return
         yield from retries.pause(_contended())
 

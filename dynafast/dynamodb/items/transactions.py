@@ -40,7 +40,8 @@ from dynafast.dynamodb.steps import (
 )
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized, Table
-from dynafast.errors import AccessDeniedError, DynafastError
+from dynafast.errors import AccessDeniedError, DynafastError, ThrottledError
+from dynafast.protocol.prefix_limits import Metering
 
 ID_SIZE = 16
 SIZE_MAX = 4 * 1024 * 1024  # of the items that are read together
@@ -68,6 +69,7 @@ class _Part:
         reason: why it cancels the transaction instead.
         receipt: that of another copy of this request, which was canceled.
         locked: the version of the lock.
+        throttled: why a rate has refused the lock.
     """
 
     action: Action
@@ -78,6 +80,13 @@ class _Part:
     reason: ApiError | None = None
     receipt: receipts.Receipt | None = None
     locked: int = 0
+    throttled: ThrottledError | None = None
+
+    @property
+    def is_write(self) -> bool:
+        """Whether the action stores an item, and neither deletes it nor only checks it."""
+        item = self.change.state.item
+        return item is not None and item is not self.old.item
 
     def plan(self, context: Context, old: State, version: int) -> Operation[bool]:
         """Decide on a state of the item, and return whether the action may lock it."""
@@ -216,8 +225,8 @@ def _committed_before(context: Context, at: Address, fingerprint: str, retries: 
 def _attempt(context: Context, parts: list[_Part], at: Address, register: Register, version: int) -> Operation[bool]:
     """Lock, commit and unlock, or roll back and return False. If the commit is uncertain, the locks stay."""
     try:
-        locking = together(_lock(context, part, at, register.attempt) for part in parts)
-        ready = all((yield from preparing(context, [entry for part in parts for entry in part.change.added], locking)))
+        locking = _lock_all(context, parts, at, register.attempt)
+        ready = yield from preparing(context, [entry for part in parts for entry in part.change.added], locking)
         if ready:
             yield from together(
                 indexes.add(part.change.added, part.address, part.locked) for part in parts if part.change.added
@@ -260,7 +269,28 @@ def check_tables(context: Context, tables: list[Table]) -> Operation[None]:
         times.check_age(context)
 
 
-def _lock(context: Context, part: _Part, register: Address, attempt: str) -> Operation[bool]:
+def _lock_all(context: Context, parts: list[_Part], register: Address, attempt: str) -> Operation[bool]:
+    """Lock all items, and return whether that has succeeded. Raises `LimitError`.
+
+    If a table's rate lets one of its items pass, the others follow. Otherwise large transactions would never commit.
+    """
+
+    def lock(part: _Part, metering: Metering) -> Operation[None]:
+        try:
+            yield from _lock(context, part, register, attempt, metering if part.is_write else Metering.EXEMPT)
+        except ThrottledError as error:
+            part.throttled = error
+
+    yield from together(lock(part, Metering.CHECKED) for part in parts)
+    passed = {part.action.table.name for part in parts if part.is_write and part.throttled is None}
+    for part in parts:
+        if part.throttled is not None and part.action.table.name not in passed:
+            raise part.throttled
+    yield from together([lock(part, Metering.GRANTED) for part in parts if part.throttled is not None])
+    return all(part.locked for part in parts)
+
+
+def _lock(context: Context, part: _Part, register: Address, attempt: str, metering: Metering) -> Operation[bool]:
     """Lock an item, and return whether that has succeeded.
 
     If a plain write has changed the item, decide again at once. Starting over would put the register's write between
@@ -269,7 +299,7 @@ def _lock(context: Context, part: _Part, register: Address, attempt: str) -> Ope
     began = context.monotonic()
     while True:
         value = envelope.encode(Lock(register, attempt, part.old, part.change.state))
-        part.locked = (yield Write(part.address, value, part.version)) or 0
+        part.locked = (yield Write(part.address, value, part.version, metering=metering)) or 0
         if part.locked or not competes(context, context.monotonic() - began):
             return bool(part.locked)
         value, version = yield Read(part.address, for_update=True)
@@ -327,7 +357,7 @@ def _first_round(addresses: list[Address]) -> Operation[list[tuple[State, int]]]
 
     def observe(address: Address) -> Operation[tuple[State, int]]:
         nonlocal size
-        state, version = yield from _observe(address)
+        state, version = yield from _observe(address, is_counted=True)
         size += state.item.size if state.item else 0
         if size > SIZE_MAX:
             del state  # which the traceback would keep until all items have arrived
@@ -337,8 +367,8 @@ def _first_round(addresses: list[Address]) -> Operation[list[tuple[State, int]]]
     return together(map(observe, addresses))
 
 
-def _observe(address: Address) -> Operation[tuple[State, int]]:
-    value, version = yield Read(address)
+def _observe(address: Address, *, is_counted: bool = False) -> Operation[tuple[State, int]]:
+    value, version = yield Read(address, is_counted=is_counted)
     return (yield from locks.visible(address, value, version)), version
 
 

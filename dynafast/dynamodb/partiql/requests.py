@@ -13,7 +13,7 @@ from dynafast.dynamodb.requests import actions, batches, capacity, items, rules,
 from dynafast.dynamodb.requests.rules import Json
 from dynafast.dynamodb.steps import Context, Operation, Pause, together
 from dynafast.dynamodb.tables.schema import Table
-from dynafast.errors import AccessDeniedError
+from dynafast.errors import AccessDeniedError, LimitError
 
 _LONG = 1024  # characters of a statement after whose parsing other requests get a turn
 
@@ -70,6 +70,8 @@ def _outcome(operation: Operation[Json]) -> Operation[Json]:
         if error.code == "unauthenticated":
             raise
         return {"Error": AccessDenied(str(error)).reason()}
+    except LimitError as error:
+        return {"Error": {"Code": "ThrottlingError", "Message": str(error)}}
     except ApiError as error:
         if isinstance(error, Throttling) or error.status != ApiError.status:
             raise

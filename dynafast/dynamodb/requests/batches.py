@@ -13,6 +13,7 @@ from dynafast.dynamodb.requests import actions, capacity, items, rules, shapes
 from dynafast.dynamodb.requests.rules import Json
 from dynafast.dynamodb.steps import Context, Operation, Pause, together
 from dynafast.dynamodb.tables.schema import Sized, Table
+from dynafast.errors import LimitError
 
 GETS_MAX = 100
 WRITES_MAX = 25
@@ -45,7 +46,7 @@ def check_distinct(keys: Iterable[tuple[Table, Item]], message: str = _TWICE) ->
 
 
 def batch_get_item(context: Context, request: Json) -> Operation[Json]:
-    """Read items of several tables. The keys of those that exceed the response's limit are returned unprocessed."""
+    """Read items of several tables. The keys of those that exceed a limit are returned unprocessed."""
     batch = request["RequestItems"]
     if sum(len(part["Keys"]) for part in batch.values()) > GETS_MAX:
         raise ValidationError("Too many items requested for the BatchGetItem call")
@@ -59,11 +60,16 @@ def batch_get_item(context: Context, request: Json) -> Operation[Json]:
         rules.check_key(tables[name], key)
     check_distinct((tables[name], key) for name, key in wanted)
     meter, room = capacity.Meter(request), RESPONSE_MAX
+    refusals: list[LimitError] = []
 
     def get(name: str, key: Item) -> Operation[Sized | bool]:
         """Return what is shown of an item, or whether it was processed. One that does not fit is dropped at once."""
         nonlocal room
-        item = yield from storage.get(context, tables[name], key)
+        try:
+            item = yield from storage.get(context, tables[name], key)
+        except LimitError as error:
+            refusals.append(error)
+            return False
         shown = item and actions.selected(item, trees[name])
         if shown is not None:
             room -= max(shown.size, len(shown.json) // JSON_FACTOR) if shown.size > PARSED_MAX else shown.size
@@ -80,6 +86,8 @@ def batch_get_item(context: Context, request: Json) -> Operation[Json]:
             responses[name].append(found.shown)
         elif not found:
             unprocessed.setdefault(name, batch[name] | {"Keys": []})["Keys"].append(key)
+    if refusals and len(refusals) == len(wanted):
+        raise refusals[0]
     return {"Responses": responses, "UnprocessedKeys": unprocessed, **meter.report_all()}
 
 
@@ -92,7 +100,7 @@ def _parse_write(entry: Json) -> actions.Check:
 
 
 def batch_write_item(context: Context, request: Json) -> Operation[Json]:
-    """Put and delete items of several tables."""
+    """Put and delete items of several tables. Those that a limit refuses are returned unprocessed, unless all are."""
     batch = request["RequestItems"]
     if not batch:
         raise ValidationError("The requestItems parameter is required for BatchWriteItem")
@@ -121,8 +129,23 @@ def batch_write_item(context: Context, request: Json) -> Operation[Json]:
             raise rules.SchemaMismatch from None
     check_distinct((table, write.key) for table, write in writes)
     meter = capacity.Meter(request)
-    yield from together([apply(context, table, write, meter) for table, write in writes])
-    return {"UnprocessedItems": {}, **meter.report_all()}
+
+    def try_apply(table: Table, write: actions.Check) -> Operation[LimitError | None]:
+        try:
+            yield from apply(context, table, write, meter)
+        except LimitError as error:
+            return error
+        return None
+
+    refusals = yield from together(starmap(try_apply, writes))
+    if refusals[0] is not None and None not in refusals:
+        raise refusals[0]
+    unprocessed: dict[str, list[Json]] = {}
+    given = ((name, entry) for name, entries in batch.items() for entry in entries)
+    for (name, entry), refusal in zip(given, refusals, strict=True):
+        if refusal is not None:
+            unprocessed.setdefault(name, []).append(entry)
+    return {"UnprocessedItems": unprocessed, **meter.report_all()}
 
 
 def apply(

@@ -22,6 +22,7 @@ from dynafast.errors import (
     AccessDeniedError,
     BadRequestError,
     DynafastError,
+    LimitError,
     NotReachedError,
     OverloadedError,
     RefusedError,
@@ -49,7 +50,7 @@ def translate(error: DynafastError) -> errors.ApiError:
             return errors.UnrecognizedClient(f"The security token included in the request is invalid: {error}")
         case AccessDeniedError() | RefusedError(code="standby"):
             return errors.AccessDenied(str(error))
-        case OverloadedError():
+        case OverloadedError() | LimitError():
             return errors.Throttling(str(error))
         case UnavailableError():
             return errors.ServiceUnavailable(error.args[0])  # an SDK cannot follow the error's advice

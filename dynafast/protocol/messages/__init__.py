@@ -20,6 +20,7 @@ from dynafast.protocol.messages.feed import *
 from dynafast.protocol.messages.gc import *
 from dynafast.protocol.messages.health import *
 from dynafast.protocol.messages.membership import *
+from dynafast.protocol.messages.prefix_limits import *
 from dynafast.protocol.messages.redis import *
 from dynafast.protocol.messages.repair import *
 from dynafast.protocol.messages.scans import *

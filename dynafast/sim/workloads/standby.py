@@ -42,7 +42,9 @@ KEY = b"of the standby"  # which no client of the source writes
 def second_cluster(first: Simulation, name: str, **options: Any) -> Simulation:
     """Start a cluster without clients beside *first*, with an id, machines and a network of its own."""
     usual = replace(first.options, keys=0, clients=0, feed=None, workers=1, zones=1)
-    usual = replace(usual, visitors=0, redis_users=0, counter_users=0, pipeline_users=0, client_distance_ms=0)
+    usual = replace(
+        usual, visitors=0, redis_users=0, counter_users=0, pipeline_users=0, tenants=0, client_distance_ms=0
+    )
     usual.lease_users = 0
     usual = replace(usual, single_faults=(), aims=(), repairs=True, added_regions=0, moves_votes=False)
     second = Simulation(replace(usual, **options), first.world, name)

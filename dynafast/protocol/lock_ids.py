@@ -1,14 +1,14 @@
-"""The value of a lock's key: the id of its holder. It has a mark, by which typed views tell a lock from a value."""
+"""The value of a lock's key: the id of its holder. It has a mark, by which views and limits tell it from a value."""
 
-from random import Random
+from collections.abc import Callable
 
 MARK = b"dynafast-lock:"
 RANDOM_SIZE = 16
 
 
-def new_id(random: Random) -> bytes:
+def new_id(randbytes: Callable[[int], bytes]) -> bytes:
     """Return the id for a new holder."""
-    return MARK + random.randbytes(RANDOM_SIZE).hex().encode()
+    return MARK + randbytes(RANDOM_SIZE).hex().encode()
 
 
 def is_lock_id(value: bytes) -> bool:
