@@ -13,7 +13,9 @@ If reopening fails, the database stays closed and refuses writes until a later a
 finds a file corrupt while it opens, as it does a truncated one: that error is `fatal`.
 """
 
+import os
 import re
+import tempfile
 import threading
 import time
 from contextlib import ExitStack, suppress
@@ -224,6 +226,15 @@ class Database(Committer):
                 self._objects.set_options(options)
             except Exception as error:
                 raise store_error(error) from error
+
+    def time_sync(self) -> float:
+        """Return the seconds that an fsync of a new file takes now; 0 if it fails. Call this in a thread."""
+        with suppress(OSError), tempfile.TemporaryFile(dir=self._path, buffering=0) as file:
+            file.write(b"\0")
+            began = time.monotonic()
+            os.fsync(file.fileno())
+            return time.monotonic() - began
+        return 0.0
 
     def _fit_indexes(self, size: int) -> None:
         """Partition the indexes of new SST files once those of a store of *size* bytes outgrow the block cache."""

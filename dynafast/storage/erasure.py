@@ -7,6 +7,9 @@ over. RocksDB's periodic compaction is the upper bound, also across restarts. A 
 
 A step needs free space for its output. A blob file has values of all key ranges, and is deleted only after a sweep over
 all of them. So if the disk cannot take a copy of all blobs, a pass makes several sweeps, each for the oldest files.
+
+A step that rewrites blobs changes their cutoff twice, and the whole node stands still for three fsyncs each time. So it
+is postponed while the disk is slow, unless it was requested.
 """
 
 from collections.abc import Callable
@@ -30,6 +33,8 @@ FULL_S = 30.0  # a step of a requested pass waits this long at most for free spa
 ATTEMPTS_MAX = 4  # of such a step on a nearly full disk, where RocksDB's own compactions compete for the space,
 RETRY_S = 1.0  # with this pause after each
 PLAN_S = 10.0  # between two estimates of the next step
+SLOW_SYNC_S = 0.08  # with slower fsyncs, a change of the cutoff would hold requests up for a quarter of a second
+POSTPONE_S = 600.0  # how long a step waits at most for faster ones
 PERIOD_S = 7 * 86_400  # RocksDB rewrites files that are older
 FIRST_REMINDER_S, REMINDER_S = 600.0, 86_400.0  # an idle RocksDB looks for such files only when its options are set
 
@@ -52,6 +57,7 @@ class _Pass:
         swept_blobs: the current sweep rewrites the blob files up to this number.
         since: when its next step began to wait for free space.
         failures: how often that step has failed.
+        postponed_at: when that step was first postponed for a slow disk.
     """
 
     deletions: int
@@ -62,6 +68,7 @@ class _Pass:
     swept_blobs: int = 0
     since: float | None = None
     failures: int = 0
+    postponed_at: float | None = None
     done: int = 0
     total: int = 0
     error: str | None = None
@@ -207,7 +214,13 @@ class Eraser:
     def _advance(self, current: _Pass) -> None:
         if self._database.corrupt_files:
             raise StoreError(f"{self._database.corrupt_files[0].name} is corrupt: see the warnings of dynafast status")
+        # A step that waits already would only write more small files.
+        if current.postponed_at is not None and self._postpone(current):
+            return
         self._flush()
+        if self._database.blob_files(current.families[0]) and self._postpone(current):
+            return
+        current.postponed_at = None
         if not current.cursor:
             self._begin_sweep(current)
         step = self._next_step(current)
@@ -224,6 +237,18 @@ class Eraser:
         if not current.families:
             self._erased = current.deletions
             self._end(current)
+
+    def _postpone(self, current: _Pass) -> bool:
+        """Put the next step off if the disk is slow, and return whether it was."""
+        if current.requested or self._planned is None:
+            return False
+        now, _ = self._planned
+        since = now if current.postponed_at is None else current.postponed_at
+        if now - since >= POSTPONE_S or self._database.time_sync() <= SLOW_SYNC_S:
+            return False
+        current.postponed_at = since
+        self._credit += self._next_step(current).cost
+        return True
 
     def _begin_sweep(self, current: _Pass) -> None:
         """Choose the blob files to rewrite: as many as the disk has space for, and at least one more."""

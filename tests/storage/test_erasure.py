@@ -160,6 +160,23 @@ def test_a_step_waits_until_the_budget_covers_it(
     wait_until(lambda: not on_disk(tmp_path), "the old files are deleted")
 
 
+@pytest.mark.parametrize(("slow_until", "erased_at"), [(0, 20), (100, 100), (10_000, 620)])
+def test_a_slow_disk_postpones_the_changes_of_options_that_would_stall_the_node(store, tmp_path, slow_until, erased_at):
+    store.put(b"secret", SECRET)
+    store._objects.flush()
+    delete(store, b"secret")
+    changed_at = []
+    set_cutoff = store.set_blob_cutoff
+    assert store.time_sync() > 0
+    store.time_sync = lambda: 0.4 if now < slow_until else 0.001
+    store.set_blob_cutoff = lambda cutoff: (changed_at.append(now), set_cutoff(cutoff))
+    for now in range(0, 700, 10):
+        if store.eraser.due(now):
+            store.eraser.work()
+    assert changed_at[0] == erased_at
+    wait_until(lambda: not on_disk(tmp_path), "the old files are deleted")
+
+
 def test_periodic_compaction_erases_an_overwritten_value(
     store: RocksStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
