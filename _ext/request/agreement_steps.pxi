@@ -11,6 +11,11 @@ from dynafast._ext.request.quorum cimport ASKED, FAILED
 from dynafast._ext.request.view cimport expect_response, is_silent
 from dynafast._ext.wire.connection cimport ACCEPT, PREPARE
 
+cdef enum:
+    # After a refusal, the other seats get this long, plus twice what a vote may usually take, and twice the time
+    # that the attempt has taken.
+    REFUSED_NS = 50_000_000
+
 
 cdef class LeaderBallot(Ballot):
     """One PREPARE, ACCEPT or PROPOSE, with its votes."""
@@ -20,6 +25,7 @@ cdef class LeaderBallot(Ballot):
     cdef Record proposal            # the record that the seats are to accept; None: they are asked for a promise
     cdef list first_tries           # the changes in that proposal that were in no earlier one
     cdef bint spares_disk           # this node does not vote, since it would have to read its record first
+    cdef int64_t retry_ns           # when to begin a new attempt, since a seat has refused this one; 0: none has
 
     cdef int retract(self) except -1:
         """Note that no seat has stored the proposal, or ever will. So it has applied no change."""
@@ -122,7 +128,46 @@ cdef class LeaderBallot(Ballot):
             self.finish()
             self.agreement.contention.stale_ns = 0
             return self.won()
-        return 0 if self.majority(pending=True, same=False, digest=0) else self.lost()
+        if not self.majority(pending=True, same=False, digest=0):
+            return self.lost()
+        if self.told_ballot or self.told_epoch or self.spares_disk:
+            return self.wait_unless_retry_is_faster()
+        return 0
+
+    cdef int wait_unless_retry_is_faster(self) except -1:
+        """Limit the wait for the remaining seats. A new attempt can get a vote that this one lacks, and spare them."""
+        cdef int64_t now_ns = self.table.now_ns
+        cdef int64_t distance_ns = 0
+        cdef int64_t vote_ns
+        cdef Peer peer
+        cdef int i
+        for i in range(self.count):
+            peer = <Peer>self.slots[i].peer
+            if self.slots[i].state == ASKED:
+                if is_silent(peer) and not self.wins_without(i):
+                    return self.lost()
+                distance_ns = max(distance_ns, self.table.node.distances_ns.get(peer.id, 0))
+        if self.retry_ns == 0 and (self.told_ballot or self.told_epoch):
+            vote_ns = max(distance_ns, self.least_latency_ns())
+            self.retry_ns = now_ns + REFUSED_NS + 2 * (vote_ns + now_ns - self.agreement.started_ns)
+            self.table.pending.remind(self, self.retry_ns)
+        return 0
+
+    cdef int64_t least_latency_ns(self) except -1:
+        """Return the usual latency of the fastest other seat. One slow disk does not raise that."""
+        cdef Peer peer
+        return <int64_t>min([peer.latency_ns for peer in self.holders if not peer.me], default=0)
+
+    cdef bint wins_without(self, int place) noexcept:
+        """Whether a majority is still possible if the seat in a slot does not respond."""
+        cdef bint is_possible
+        self.slots[place].state = FAILED
+        is_possible = self.majority(pending=True, same=False, digest=0)
+        self.slots[place].state = ASKED
+        return is_possible
+
+    cdef bint is_retry_due(self) noexcept:
+        return 0 < self.retry_ns <= self.table.now_ns + BUCKET_NS
 
     cdef int won(self) except -1:
         raise NotImplementedError
@@ -134,7 +179,7 @@ cdef class LeaderBallot(Ballot):
 
     cdef int expired(self) except -1:
         self.agreement.check_step(self)
-        return self.agreement.advance()
+        return self.lost() if self.is_retry_due() else self.agreement.advance()
 
 
 @cython.final

@@ -20,6 +20,8 @@ cdef enum:
     # A copy may be applied for so long, plus the time that its request has taken so far. That is shorter than the
     # timeouts after which Redis clients turn to another node by themselves.
     VALID_NS = 1_000_000_000
+    # A near replica gets less, plus its latency. The client of a node that is cut off must wait for that time to end.
+    NEAR_VALID_NS = 800_000_000
     # The time of another node may lag by so much.
     LAG_NS = 250_000_000
     # A node remembers so many keys with a change whose outcome is unknown.
@@ -135,6 +137,8 @@ cdef class ChangeRelay(Forward):
             return self.respond(self.result)
         if self.current is not None:
             return 0
+        if self.is_stranded():
+            return self.wait_until_void()
         if self.change.unanswered & RELAY and not (self.has_copies() or self.is_applied):
             reached("relay-starts-afresh")
             self.change.retract_copy(RELAY)
@@ -146,6 +150,20 @@ cdef class ChangeRelay(Forward):
     cdef bint has_copies(self) except -1:
         """Whether a copy of the change may have taken effect, or may still do so."""
         return self.change.name != 0 and (self.is_unknown or len(self.awaited) > 0 or is_tried(self.change))
+
+    cdef bint is_stranded(self) except -1:
+        """Whether this node hears no other machine, so that further copies would only keep its Redis client here."""
+        return self.change.is_own and not self.is_applied and self.has_copies() and self.table.node.is_isolated
+
+    cdef int wait_until_void(self) except -1:
+        """Report an unknown outcome as soon as no copy can be applied any more."""
+        cdef int64_t now_ns = self.table.now_ns
+        if now_ns >= self.void_ns or now_ns + BUCKET_NS >= self.deadline_ns:
+            return self.fail_unavailable()
+        if self.rest_until_ns == 0:
+            self.rest_until_ns = now_ns + 2 * BUCKET_NS
+            self.table.pending.remind(self, self.rest_until_ns)
+        return 0
 
     cdef bint is_worth_waiting(self) except -1:
         """Whether to keep a change whose client cannot retry it, although no replica is left to ask."""
@@ -179,15 +197,16 @@ cdef class ChangeRelay(Forward):
     cdef bint ask(self, Peer peer) except -1:
         if peer in self.awaited or (peer.me and not self.table.voters.mine(self.partition)):
             return False
-        if self.change.is_own and self.change.name and self.valid_ns() <= 0:
+        if self.change.is_own and self.change.name and self.valid_ns(peer) <= 0:
             return False
         return Forward.ask(self, peer)
 
-    cdef int64_t valid_ns(self) noexcept:
+    cdef int64_t valid_ns(self, Peer peer) noexcept:
         """Return for how long a copy that leaves now may be applied. That ends before the deadline on every clock."""
         cdef int64_t now_ns = self.table.now_ns
         cdef int64_t lag_ns = min(<int64_t>LAG_NS, (self.deadline_ns - self.arrived_ns) // 8)
-        return min(VALID_NS + now_ns - self.arrived_ns, self.deadline_ns - lag_ns - now_ns)
+        cdef int64_t base_ns = min(<int64_t>VALID_NS, NEAR_VALID_NS + <int64_t>peer.latency_ns)
+        return min(base_ns + now_ns - self.arrived_ns, self.deadline_ns - lag_ns - now_ns)
 
     cdef int send(self, Peer peer, int64_t left_ms) except -1:
         cdef Change change = self.change
@@ -204,23 +223,23 @@ cdef class ChangeRelay(Forward):
         if peer.me:
             return self.lead()
         if change.is_own and change.name:
-            self.stamp()
+            self.stamp(peer)
         if change.name and not change.unanswered:
             self.first_attempt = peer
         self.awaited.append(peer)
         return Forward.send(self, peer, left_ms)
 
-    cdef int stamp(self) except -1:
+    cdef int stamp(self, Peer peer) except -1:
         """Give the next copy its times. A retry keeps the timestamp, and so does a change that was refused for it."""
         cdef Change change = self.change
         cdef uint64_t now = self.table.clock.now()
-        cdef int64_t valid_ns = self.valid_ns()
+        cdef int64_t valid_ns = self.valid_ns(peer)
         if valid_ns <= 0:
             violated("a copy of a change could be applied after its deadline")
         if not change.unanswered and self.first is None:
             change.sent = now
         change.until = max(now, change.sent) + ms_to_time(valid_ns // 1_000_000)
-        self.void_ns = self.table.now_ns + valid_ns + LAG_NS
+        self.void_ns = max(self.void_ns, self.table.now_ns + valid_ns + LAG_NS)
         return 0
 
     cdef int encode(self, Buffer out, int64_t left_ms) except -1:

@@ -18,6 +18,8 @@ from dynafast._ext.request.counting cimport SEATS_MAX
 cdef enum:
     LINK_BACKLOG_MAX = 64 * 1024 * 1024   # a peer counts as unreachable while more bytes for it are unsent
     NODE_ID_SIZE = 8
+    # A response that a stall has held up counts as this late at most. That makes its sender the second choice.
+    STALLED_NS = 30_000_000
 
 cdef double LATENCY_SHARE = 0.1     # of the newest answer in a peer's smoothed latency
 
@@ -41,7 +43,9 @@ cdef class Peer:
         )
 
     cdef int answered(self, int64_t took_ns) noexcept:
-        """Update the smoothed latency with an answer that took *took_ns*."""
+        """Update the smoothed latency with an answer that took *took_ns*. A stall is no distance."""
+        if self.heard_ns - took_ns < self.silent_ns:
+            took_ns = min(took_ns, max(<int64_t>STALLED_NS, <int64_t>self.latency_ns))
         if self.latency_ns == 0:
             self.latency_ns = <double>took_ns
         else:

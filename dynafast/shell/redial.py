@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Mapping
 
-from dynafast.core.health.failure_detector import PATIENCE_MIN_NS
+from dynafast.core.health.peer_watch import PATIENCE_MIN_NS
 from dynafast.core.membership.join_server import AWAY_NS
 from dynafast.protocol.backoff import Backoff
 

@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 
 from dynafast.core.cluster import heartbeats
-from dynafast.core.health.failure_detector import PATIENCE_MAX_NS, PATIENCE_MIN_NS, PeerWatch
+from dynafast.core.health.peer_watch import PATIENCE_MAX_NS, PATIENCE_MIN_NS, PeerWatch
 from dynafast.core.health.timekeeper import Timekeeper
 from tests.core.harness import MS, Cluster, Member
 from tests.core.redis import RedisPipe
@@ -71,6 +71,17 @@ def test_a_paused_node_is_suspected_within_a_second_and_trusted_at_its_first_ans
     cluster.run_until(lambda: not any(suspects(member) for member in cluster.members), limit_ms=500)
     run_ms(cluster, 5_000)
     assert [name for name, _ in seen(cluster, "peer.suspected")].count(paused.name) == 0, "who was away accuses nobody"
+
+
+def test_a_second_freeze_is_suspected_as_soon_as_the_first():
+    cluster = Cluster(3)
+    frozen, *others = cluster.members
+    for _ in range(3):
+        run_ms(cluster, 600)
+        pause(cluster, frozen)
+        cluster.run_until(lambda: all(suspects(member) for member in others), limit_ms=1_050)
+        run_ms(cluster, 2_000)
+        resume(cluster, frozen)
 
 
 def test_a_node_that_was_suspended_keeps_suspecting_a_silent_peer_and_no_other() -> None:

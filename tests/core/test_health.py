@@ -14,7 +14,8 @@ from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from tests.core.harness import MS, Cluster, ColdStore
 from tests.core.redis import RedisPipe
-from tests.core.stories import holders, run_ms
+from tests.core.requests import outsiders
+from tests.core.stories import holders, pause, resume, run_ms
 from tests.oracle import resp
 
 both_ports = pytest.mark.parametrize("all_atomic", [True, False], ids=["redis", "resp"])
@@ -233,10 +234,73 @@ def test_a_short_loss_of_the_network_moves_no_client():
     cluster = with_ports(3)
     pipe = RedisPipe(cluster.members[0])
     cut(cluster, 0, [1, 2])
-    run_ms(cluster, 1_800)
+    run_ms(cluster, 550)
     heal(cluster)
     run_ms(cluster, 3_000)
     assert (master(cluster.members[0]), pipe.connection.lost) == (0, False)
+
+
+@both_ports
+@pytest.mark.parametrize(("count", "place"), [(3, 0), (3, 1), (5, -1)], ids=["home", "replica", "no replica"])
+def test_a_redis_client_leaves_a_node_that_is_cut_off_within_1200_ms_each_time(count, place, all_atomic):
+    cluster = with_ports(count)
+    stored = ATOMIC_PREFIX * all_atomic + b"key"
+    sick = [*holders(cluster, stored), *outsiders(cluster, stored)][place]
+    number = cluster.members.index(sick)
+    for rest_ms in (1_000, 1_100, 1_200):  # at different times between two heartbeats
+        run_ms(cluster, rest_ms)
+        assert master(sick, all_atomic=all_atomic) == number
+        pipe = RedisPipe(sick, all_atomic=all_atomic)
+        cut(cluster, number, set(range(count)) - {number})
+        pipe.send(b"SET", b"key", b"given up")
+        cluster.run_until(lambda pipe=pipe: pipe.connection.lost, limit_ms=1_150)
+        assert master(sick, all_atomic=all_atomic) is None
+        assert isinstance(pipe.answers()[0], resp.Error)
+        heal(cluster)
+
+
+def test_a_change_that_an_isolated_node_has_given_up_is_not_applied_later():
+    cluster = with_ports(5)
+    sick, other = outsiders(cluster, ATOMIC_PREFIX + b"key")
+    number = cluster.members.index(sick)
+    cut(cluster, number, set(range(5)) - {number})
+    assert "UNCERTAIN" in str(RedisPipe(sick, all_atomic=True).ask(b"SET", b"key", b"given up"))
+    heal(cluster)
+    run_ms(cluster, 500)
+    assert RedisPipe(other, all_atomic=True).ask(b"GET", b"key") is None
+
+
+@pytest.mark.parametrize(("cut_ms", "is_closed"), [(1_800, False), (3_500, True)])
+def test_subscribers_stay_until_an_isolation_has_lasted(cut_ms, is_closed):
+    cluster = with_ports(3)
+    subscriber = RedisPipe(cluster.members[0])
+    subscriber.ask(b"SUBSCRIBE", b"news")
+    cut(cluster, 0, [1, 2])
+    run_ms(cluster, cut_ms)
+    heal(cluster)
+    run_ms(cluster, 1_000)
+    assert subscriber.connection.lost == is_closed
+    assert (master(cluster.members[0]) == 0) != is_closed
+
+
+@pytest.mark.parametrize("fault", ["slow network", "own pause", "stuck fsyncs"])
+def test_a_node_that_is_merely_slow_does_not_step_down_at_once(fault):
+    cluster = with_ports(3)
+    member, *others = cluster.members
+    if fault == "slow network":
+        cluster.delays = {(near.name, far.name): 400 * MS for near in cluster.members for far in cluster.members}
+    elif fault == "own pause":
+        pause(cluster, member)
+        run_ms(cluster, 1_500)
+        resume(cluster, member)
+    else:
+        for other in others:
+            other.syncing = False
+            other.node.runner.after_sync(lambda: None)
+    run_ms(cluster, 2_500)
+    events = {name for node in cluster.members for name, _ in node.events}
+    assert "peer.suspected" in events
+    assert "node.stepped-down" not in events
 
 
 def test_one_broken_link_moves_no_client():

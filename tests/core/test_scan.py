@@ -11,7 +11,9 @@ import pytest
 from dynafast._ext.data.record import Record
 from dynafast._ext.keys import items_prefix
 from dynafast.core.background.conversation import Ask
+from dynafast.core.health.silence import Silence
 from dynafast.core.requests.comparison import RootComparison
+from dynafast.core.requests.detours import Detours
 from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_at
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Family, object_key
@@ -147,7 +149,8 @@ def test_a_verdict_is_void_once_the_seats_of_this_node_have_changed(*, has_chang
     state = cluster.members[0].node.cluster
     peer = state.peers[cluster.members[1].node.cluster.own.id]
     own = [1, 1]
-    comparison = RootComparison(Mock(wraps=state, facts=state.facts, view=Mock(own=own)), 2)
+    detours = Detours(cluster.members[0].node.runner.component(Silence))
+    comparison = RootComparison(Mock(wraps=state, facts=state.facts, view=Mock(own=own)), 2, detours)
     asking = comparison.seats_if_same(peer, 0)
     next(asking)
     with pytest.raises(StopIteration):

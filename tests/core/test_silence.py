@@ -1,13 +1,20 @@
-"""A node that relays does not wait for a frozen peer, except with an update."""
+"""A node does not wait for a frozen peer, except with an update."""
+
+from itertools import count
 
 import pytest
 
 from dynafast._ext.clock import from_ms
+from dynafast.core.health.failure_detector import FailureDetector
+from dynafast.core.health.silence import is_silent
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.registry import injected
 from tests.core.harness import MS, Cluster, Member
-from tests.core.redis import RedisPipe
+from tests.core.listing import scanned
+from tests.core.redis import RedisPipe, ask
 from tests.core.requests import outsiders, pipe, values
-from tests.core.stories import holders, pause, resume, run_ms
+from tests.core.stories import count_calls, holders, okey, pause, put, record, resume, run_ms
+from tests.oracle import resp
 
 KEY = b"cart"
 ID = b"i" * 16
@@ -20,7 +27,15 @@ def settled(nodes: int) -> Cluster:
 
 
 def silent_at(member: Member) -> set[str]:
-    return {peer.name for peer in member.node.cluster.view.peers if peer.silent_ns}
+    return {peer.name for peer in member.node.cluster.view.peers if is_silent(peer)}
+
+
+def ever_silent_at(member: Member, duration_ms: int) -> set[str]:
+    found = set()
+    for _ in range(duration_ms // 5):
+        run_ms(member.cluster, 5)
+        found |= silent_at(member)
+    return found
 
 
 def took_ms(cluster: Cluster, call, expected) -> float:
@@ -151,8 +166,7 @@ def test_no_peer_is_silent_for_what_only_looks_like_it(fault):
         for other in (home, third):
             cluster.delays[second.name, other.name] = cluster.delays[other.name, second.name] = 100 * MS
     RedisPipe(second).send(b"SET", KEY, b"v")
-    run_ms(cluster, 50 if fault == "short pause" else 450)
-    assert silent_at(second) == set()
+    assert ever_silent_at(second, 50 if fault == "short pause" else 450) == set()
 
 
 @pytest.mark.parametrize("frozen", [False, True])
@@ -164,5 +178,185 @@ def test_a_far_peer_that_has_served_no_request_yet_is_silent_only_if_it_is_froze
     if frozen:
         pause(cluster, home)
     RedisPipe(second).send(b"SET", KEY, b"v")
-    run_ms(cluster, 550)
-    assert silent_at(second) == ({home.name} if frozen else set())
+    assert ever_silent_at(second, 550) == ({home.name} if frozen else set())
+
+
+def peer_at(member: Member, other: Member):
+    return member.node.cluster.peers[other.node.cluster.own.id]
+
+
+def key_of(home: Member, prefix: bytes = b"") -> str:
+    return next(f"k{i}" for i in count() if holders(home.cluster, prefix + b"k%d" % i)[0] is home)
+
+
+def set_fault(member: Member, fault: str, *, is_on: bool) -> None:
+    if fault == "slow disk":
+        member.syncing = not is_on
+    else:
+        (pause if is_on else resume)(member.cluster, member)
+        member.up = member.up or fault == "cut off"
+
+
+@pytest.mark.parametrize("fault", ["frozen", "cut off", "slow disk"])
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_the_redis_ports_of_healthy_nodes_do_not_wait_for_a_fault_that_repeats(nodes, fault):
+    cluster = settled(nodes)
+    faulty, *healthy = cluster.members
+    calls = []
+    for all_atomic, prefix in ((False, b""), (True, ATOMIC_PREFIX)):
+        lines = ["GET {}", "SET {} 1", "EXPIRE {} 1000", "SCAN 0", *["INCR {}"] * all_atomic]
+        lines = [line.format(key_of(faulty, prefix)).encode().split() for line in lines]
+        calls += [(RedisPipe(member, all_atomic=all_atomic), line) for member in healthy for line in lines]
+    for client, line in calls:
+        client.ask(*line)
+    for _ in range(2):
+        set_fault(faulty, fault, is_on=True)
+        for _ in range(4):
+            for client, line in calls:
+                client.send(*line)
+            run_ms(cluster, 250)
+            replies = [(line, client.answers()) for client, line in calls]
+            assert [(line, found) for line, found in replies if not found or isinstance(found[0], resp.Error)] == []
+        set_fault(faulty, fault, is_on=False)
+        run_ms(cluster, 600)
+
+
+@pytest.mark.parametrize("stalled", ["the peer", "this node", "the link"])
+def test_a_stall_is_no_distance(stalled):
+    cluster = settled(3)
+    home, second, third = holders(cluster, KEY)
+    client = pipe(home)
+    for _ in range(2):
+        pause(cluster, second if stalled == "the peer" else home)
+        for number in range(30):
+            client.send([Op.PUT, number + 1, KEY, b"v", None, cluster.rng.randbytes(16), {"overwrite": True}])
+        home.up = stalled != "this node"
+        run_ms(cluster, 500 if stalled == "the link" else 2_000)
+        resume(cluster, second if stalled == "the peer" else home)
+        run_ms(cluster, 50)
+        for peer in (peer_at(home, second), peer_at(home, third)):
+            assert peer.latency_ns <= 30 * MS
+            assert home.node.runner.component(FailureDetector).round_trip_ns(peer) <= 5 * MS
+        run_ms(cluster, 1_000)
+
+
+@pytest.mark.parametrize("far", ["one", "all"])
+@pytest.mark.parametrize("trip_ms", [200, 500])
+def test_distance_is_learnt_and_is_no_silence(trip_ms, far):
+    cluster = settled(3)
+    home, second, third = holders(cluster, KEY)
+    put(pipe(second), KEY, b"v", w=3)
+    for other in (home, third) if far == "all" else (home,):
+        cluster.delays[second.name, other.name] = cluster.delays[other.name, second.name] = trip_ms * MS // 2
+    run_ms(cluster, 3_000)
+    assert peer_at(second, home).latency_ns >= trip_ms * MS
+    calls = count_calls(cluster)
+    RedisPipe(second).send(b"SET", KEY, b"v")
+    assert ever_silent_at(second, 1_200) == set()
+    assert calls[Op.PING] <= 6 * 1_200 // 100
+
+
+def test_a_home_that_freezes_after_its_last_response_is_skipped_too():
+    cluster = settled(3)
+    home, second, third = holders(cluster, KEY)
+    client = RedisPipe(second)
+    home.syncing = third.syncing = False
+    client.send(b"SET", KEY, b"v")
+    run_ms(cluster, 45)
+    assert peer_at(second, home).heard_ns > cluster.now_ns - 45 * MS, "it has responded to a PING"
+    pause(cluster, home)
+    third.syncing = True
+    assert took_ms(cluster, lambda: client.wait(1), ["OK"]) <= 200
+
+
+def test_a_freeze_after_a_slow_disk_is_found_as_soon():
+    cluster = settled(3)
+    home, second, _ = holders(cluster, KEY)
+    peer_at(second, home).latency_ns = 400 * MS
+    pause(cluster, home)
+    assert took_ms(cluster, lambda: ask(RedisPipe(second), "SET cart v"), "OK") <= 200
+
+
+def test_a_get_leaves_a_silent_replica_however_slow_that_usually_is():
+    cluster = settled(3)
+    home, second, third = holders(cluster, KEY)
+    peer_at(home, second).latency_ns = 400 * MS
+    peer_at(home, third).latency_ns = 500 * MS
+    pause(cluster, second)
+    assert took_ms(cluster, lambda: ask(RedisPipe(home), "GET cart"), None) <= 200
+
+
+@pytest.mark.parametrize("options", [{}, {"values": True}, {"prefix": ATOMIC_PREFIX}])
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_a_scan_goes_around_a_node_that_freezes_twice(nodes, options):
+    cluster = settled(nodes)
+    client = cluster.client(0)
+    for number in range(20):
+        put(client, b"%d" % number, b"v", w=3)
+        client.ask(Op.CHANGE, b"%d" % number, "add", 1, cluster.rng.randbytes(16), {})
+    expected = scanned(client, **options)
+    assert len(expected) == 20
+    for _ in range(2):
+        pause(cluster, cluster.members[1])
+        assert took_ms(cluster, lambda: scanned(client, **options), expected) <= 250
+        run_ms(cluster, 1_500)
+        resume(cluster, cluster.members[1])
+        run_ms(cluster, 500)
+
+
+def test_a_scan_waits_for_a_silent_replica_that_its_quorum_needs():
+    cluster = settled(3)
+    client = cluster.client(0)
+    put(client, KEY, b"v", w=3)
+    pause(cluster, cluster.members[1])
+    client.send([Op.SCAN, 9, {"r": 3}])
+    assert ever_silent_at(cluster.members[0], 400) == {"n1"}
+    resume(cluster, cluster.members[1])
+    run_ms(cluster, 100)
+    assert client.answers()[0][2]["keys"] == [KEY]
+
+
+@injected(["skip-repair"])
+def test_a_scan_starts_a_piece_again_if_a_replica_freezes_between_its_list_and_its_records():
+    cluster = settled(3)
+    first, second, scanner = holders(cluster, KEY)
+    for member in (first, second):
+        member.node.cluster.replica.merge(okey(KEY), record(1))
+    call = scanner.node.runner.call
+
+    def freeze_at_the_read(peer, request, *rest, **options):
+        if request.op is Op.READ and first.up:
+            pause(cluster, first)
+        call(peer, request, *rest, **options)
+
+    scanner.node.runner.call = freeze_at_the_read
+    assert took_ms(cluster, lambda: [row[0] for row in scanned(pipe(scanner), values=True)], [KEY]) <= 250
+    assert not first.up
+
+
+@injected(["skip-repair"])
+@pytest.mark.parametrize(("stale", "lists"), [(1, 0), (2, 0), (0, 4)])
+def test_a_scan_prefers_the_replicas_that_agree(stale, lists):
+    cluster = Cluster(3, partitions=1)
+    keys = [b"%d" % number for number in range(600)]
+    for member in cluster.members:
+        for key in keys[member is cluster.members[stale] :]:
+            member.node.cluster.replica.merge(okey(key), record(1))
+    calls = count_calls(cluster)
+    assert sorted(scanned(cluster.client(0))) == sorted(keys)
+    assert calls[Op.LIST] == lists
+
+
+@pytest.mark.parametrize("pause_ms", [250, 500])
+def test_a_short_pause_of_a_home_with_an_update_in_flight_leaves_no_sibling(pause_ms):
+    cluster = settled(3)
+    home, second, _ = holders(cluster, KEY)
+    early, late = pipe(home), pipe(second)
+    pause(cluster, home)
+    early.send([Op.PUT, 1, KEY, b"early", None, ID, {"only": True}])
+    late.send([Op.PUT, 1, KEY, b"late", None, bytes(16), {"only": True}])
+    run_ms(cluster, pause_ms)
+    resume(cluster, home)
+    run_ms(cluster, 500)
+    assert values(pipe(home).ask(Op.GET, KEY, {"r": 3})) == [b"early"]
+    assert late.answers()[0][2] == "conflict"

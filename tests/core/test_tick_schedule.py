@@ -11,8 +11,8 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.components import COMPONENTS
 from dynafast.core.feed.log import FeedLimits
-from dynafast.core.health.failure_detector import PATIENCE_MIN_NS
 from dynafast.core.health.monitor import CHECK_NS, HealthMonitor
+from dynafast.core.health.peer_watch import PATIENCE_MIN_NS
 from dynafast.core.node import Node
 from dynafast.protocol import Op
 from dynafast.shell.tick_schedule import IDLE_NS, TICK_NS

@@ -24,10 +24,15 @@ RESPONSE_MS = 5_000
 
 @dataclass(slots=True)
 class Ask[R]:
-    """One request to a peer. Use it with ``yield from``, which gives the response its type."""
+    """One request to a peer. Use it with ``yield from``, which gives the response its type.
+
+    Attributes:
+        call: sends it in the place of `BackgroundRunner.call`.
+    """
 
     peer: Peer
     request: Request[R]
+    call: Callable[[Peer, Request[R], int, Respond[R]], None] | None = None
 
     def __iter__(self) -> Generator[Self, Any, R]:
         return cast(R, (yield self))
@@ -185,6 +190,7 @@ class Conversations:
             self._charge(partial(self._resume, conversation, done, result, error))
 
         if isinstance(ask, Ask):
-            self._runner.call(ask.peer, ask.request, self._response_ms, resume)
+            call = ask.call or self._runner.call
+            call(ask.peer, ask.request, self._response_ms, resume)
         else:
             self._runner.ask_all(ask.requests, self._response_ms, resume, own=ask.own)

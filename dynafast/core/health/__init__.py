@@ -1,6 +1,7 @@
 """What a node knows of its own health and that of its peers. Heartbeats carry most of it.
 
-* `failure_detector`: sends the heartbeats, and suspects peers. `silence` skips a frozen peer sooner.
+* `failure_detector`: sends the heartbeats, and suspects peers. `peer_watch` learns how long each one takes.
+* `silence`: lets requests go around a frozen peer sooner.
 * `monitor`: decides which nodes are slow, and when this one steps down. `outliers` compares the peers for it.
 * `timekeeper`: keeps this node's time in step with the cluster.
 * `doubt`, `hint_reports`, `disk_space`: what heartbeats tell about hints and disks.

@@ -14,6 +14,9 @@ acknowledge a write.
 A peer is *cut off* from when its silence has lasted too long until it responds again. It may be on the other side of a
 split, or frozen. A peer whose process has ended is not cut off, since its host closes and refuses connections at once.
 
+This node is *isolated* while a peer is cut off, and nothing at all arrives from any other machine, of at least two.
+That tells a cut from a slow network or a slow node, where the heartbeats of the peers still come in.
+
 In a small cluster, a node sends its heartbeats in *rounds*, to all peers at once, and sleeps in between. Waking up
 costs more than a heartbeat. So idle nodes that are close to each other also fall into step, and wake up together. In a
 large cluster heartbeats are rarer, and do not come in such bursts.
@@ -34,20 +37,20 @@ from dynafast.core.health.disk_space import space_from_wire, space_to_wire
 from dynafast.core.health.doubt import LEASE_NS, Doubt
 from dynafast.core.health.hint_reports import HintReports
 from dynafast.core.health.monitor import HealthMonitor
+from dynafast.core.health.peer_watch import PATIENCE_MIN_NS, PeerWatch
 from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.core.settings.sharing import ClusterSettings
 from dynafast.errors import DynafastError, NotReachedError
 from dynafast.protocol import messages
-from dynafast.protocol.limits import SUSPICION_MAX_MS
 
-PATIENCE_MIN_NS = 600_000_000
-PATIENCE_MAX_NS = SUSPICION_MAX_MS * 1_000_000
 STALL_NS = 1_000_000_000  # a peer whose sync takes longer is suspected
 HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and opened again
 HELLO_NS = 3_000_000_000  # so is a connection on which the hello gets no response for this long
 PAUSE_NS = 350_000_000  # if this node had no tick for so long, it was paused itself
 RESPONSE_MS = 10_000  # for a heartbeat
+UNHEARD_NS = 500_000_000  # an isolated node has received no heartbeat for this long
+FAR_NS = 25_000_000  # requests are told the distance of a peer that is farther
 
 assert LEASE_NS < PATIENCE_MIN_NS, "A frozen node must lose its leases before its peers write without it."
 assert 2 * PING_NS <= PATIENCE_MIN_NS, "A sleeping node must notice a late peer before it has to suspect it."
@@ -55,38 +58,6 @@ assert PAUSE_NS < PATIENCE_MIN_NS, "A node must not blame its peers for a pause 
 assert RESPONSE_MS * 1_000_000 > HOPELESS_NS, "A heartbeat must keep waiting until its silent connection is closed."
 
 MUTE = "it accepts connections, but does not respond"
-
-
-class PeerWatch:
-    """How quickly one peer usually responds, and whether it owes a response."""
-
-    __slots__ = ("congested", "look_ns", "mean_ns", "owes", "peer", "sent_ns", "spread_ns", "stalled", "waits")
-
-    def __init__(self, peer: Peer) -> None:
-        self.peer = peer
-        self.waits = False  # whether a heartbeat is in flight
-        self.owes = False  # the same, or the last one has timed out because this node was paused
-        self.sent_ns = 0  # when the last heartbeat was sent, or the first of those that the peer owes
-        self.look_ns = 0  # when to look at the peer next
-        self.mean_ns = self.spread_ns = 0  # of the times that the peer took to respond, averaged as in TCP
-        self.congested = False  # whether a long message has held up the heartbeat in flight
-        self.stalled = False  # whether the peer's disk does not finish a sync
-
-    def patience_ns(self) -> int:
-        """Return how long the peer may be silent before it is suspected."""
-        return min(PATIENCE_MAX_NS, max(PATIENCE_MIN_NS, 2 * self.mean_ns + 8 * self.spread_ns))
-
-    def silence_ns(self, now_ns: int) -> int:
-        """Return for how long the peer has been silent while it owes a response; 0 if it owes none."""
-        return now_ns - max(self.sent_ns, self.peer.heard_ns) if self.owes else 0
-
-    def record_response(self, took_ns: int) -> None:
-        """Learn from a response that took *took_ns*."""
-        if self.mean_ns:
-            self.spread_ns += (abs(took_ns - self.mean_ns) - self.spread_ns) // 4
-            self.mean_ns += (took_ns - self.mean_ns) // 8
-        else:
-            self.mean_ns, self.spread_ns = took_ns, took_ns // 2
 
 
 class FailureDetector(BackgroundTask):
@@ -152,6 +123,7 @@ class FailureDetector(BackgroundTask):
         self.runner.agenda.tick_all_by(self._round_ns)
         if self._queue and self._queue[0].look_ns <= now_ns:
             self._look(now_ns)
+        self._judge_isolation(now_ns, is_news=not self.cluster.is_isolated)
         if self._queue and now_ns < self._alert_until_ns:
             self.tick_by(self._queue[0].look_ns)
         elif not self._has_rounds():
@@ -170,7 +142,7 @@ class FailureDetector(BackgroundTask):
         """Begin the next round now if half of its wait is over, since a heartbeat of *node* has woken this node."""
         now_ns = self.runner.now_ns
         watch = self._watches.get(node)
-        is_close = watch is not None and watch.mean_ns < LOOK_NS
+        is_close = watch is not None and watch.distance_ns() < LOOK_NS
         is_nearly_due = self._round_ns - now_ns <= PING_NS // 2
         if is_close and is_nearly_due and self.runner.admission.is_idle and self._has_rounds():
             self._round_ns = now_ns
@@ -200,9 +172,8 @@ class FailureDetector(BackgroundTask):
         self.tick_by(watch.look_ns)
 
     def round_trip_ns(self, peer: Peer) -> int:
-        """Return how long a heartbeat to *peer* usually takes; 0 if none has returned yet."""
-        watch = self._watches.get(peer.id)
-        return 0 if watch is None else watch.mean_ns
+        """Return the distance of *peer*, as its heartbeats show it; 0 if none has returned yet."""
+        return self.cluster.distances_ns.get(peer.id, 0)
 
     def _hang_up(self, now_ns: int) -> None:
         """Close connections whose hello gets no response: a new one may get through where an old one is stuck."""
@@ -234,6 +205,8 @@ class FailureDetector(BackgroundTask):
             self._cut_off.discard(peer.id)
         suspected = watch.stalled or silence_ns > patience_ns or (watch.congested and progress.can_spare(peer))
         if suspected != peer.suspected:
+            # Requests must know of an isolation before they turn from this peer to the next.
+            self._judge_isolation(now_ns, is_news=True)
             if suspected:
                 self.runner.requests.suspect(peer)
             else:
@@ -250,6 +223,34 @@ class FailureDetector(BackgroundTask):
             self.runner.component(HealthMonitor).outliers.record_silence(peer.id, silence_ns, now_ns)
             peer.link.close()
 
+    def _judge_isolation(self, now_ns: int, *, is_news: bool) -> None:
+        self.cluster.is_isolated = bool(self._cut_off) and self._hears_nobody(now_ns)
+        if self.cluster.is_isolated and is_news:
+            self.runner.component(HealthMonitor).note_isolation()
+
+    def _hears_nobody(self, now_ns: int) -> bool:
+        hosts = set()
+        for peer in self.cluster.view.peers:
+            if peer.host == self.cluster.me.host:
+                continue
+            if not self._is_unheard(peer, now_ns):
+                return False
+            hosts.add(peer.host)
+        return len(hosts) > 1 and self.count_cut_off() > 0
+
+    def _is_unheard(self, peer: Peer, now_ns: int) -> bool:
+        watch = self._watches.get(peer.id)
+        if watch is None or peer.link is None:
+            return peer.id in self._cut_off
+        heard_ns = max(watch.pinged_ns, self.runner.progress.alive_ns(peer))
+        return watch.silence_ns(now_ns) >= PING_NS and now_ns - heard_ns >= UNHEARD_NS
+
+    def _note_distance(self, watch: PeerWatch) -> None:
+        distance_ns = self.cluster.distances_ns[watch.peer.id] = watch.distance_ns()
+        # Requests would take the responses of a distant peer for stalls, and so never learn its latency.
+        if distance_ns > max(FAR_NS, 2 * watch.peer.latency_ns):
+            watch.peer.latency_ns = distance_ns
+
     def _send(self, watch: PeerWatch, now_ns: int) -> None:
         if not watch.owes:
             watch.sent_ns = now_ns
@@ -265,6 +266,7 @@ class FailureDetector(BackgroundTask):
             now_ns = self.runner.now_ns
             if not was_congested:
                 watch.record_response(now_ns - watch.sent_ns)
+                self._note_distance(watch)
             flow = self.runner.progress.flows[watch.peer.id]
             flow.echoed_ns = requested_ns
             flow.pauses_gc = result.get("pause_gc", False)
@@ -298,6 +300,8 @@ class FailureDetector(BackgroundTask):
         response: messages.Heartbeat = {"keys": keys, "bytes": size}
         if connection.role == "peer":
             self._fall_into_step(connection.peer)
+            if (watch := self._watches.get(connection.peer)) is not None:
+                watch.pinged_ns = self.runner.now_ns
             if self._stalled_since_ns == 0 and self.runner.requests.sync_wanted:
                 self._stalled_since_ns = self.runner.now_ns
                 self.runner.after_sync(self._synced)

@@ -4,6 +4,9 @@
 * A node that is busy with requests keeps its clients, and slows them down (``_ext/wire/connection_budget.pxi``).
 * A node with a lasting `Fault` *steps down*: it sends Redis clients elsewhere (`dynafast.core.redis.failover`).
 
+An isolated node steps down at once, since it can serve nothing. That is *tentative*: if the fault ends before it has
+lasted, so does the step.
+
 Only a fault of the node's own counts. With two of four nodes down, the other two stay, and serve the keys that they
 can. A node cannot tell that it is slow, so each one reports its `Outliers` in heartbeats, and the majority decides.
 
@@ -49,6 +52,7 @@ class HealthMonitor(BackgroundTask):
     Attributes:
         fault: the lasting fault that this node has now, if any.
         stepped_down: whether it has such a fault, or had one lately.
+        is_tentative: whether it has stepped down for an isolation that has not lasted yet.
         redis_is_closed: whether it takes no more Redis clients, because it stops or leaves.
         reached_hosts: how many hosts it reaches, including its own.
         reached_local_hosts: how many of those are in its region.
@@ -61,6 +65,7 @@ class HealthMonitor(BackgroundTask):
         super().__init__(cluster, runner)
         self.fault: Fault | None = None
         self.stepped_down = self.redis_is_closed = False
+        self.is_tentative = False
         self.reached_hosts = self.reached_local_hosts = 1
         self.outliers = Outliers()
         self.redis_hosts: dict[str, str] = {}
@@ -156,6 +161,12 @@ class HealthMonitor(BackgroundTask):
         self._has_heard_late = True
         self.tick_by(self._check_ns)
 
+    def note_isolation(self) -> None:
+        """This node hears no other machine, so its Redis clients should not wait for the next regular verdict."""
+        if not self.stepped_down:
+            self._check_ns = self.runner.now_ns
+            self.tick_by(self._check_ns)
+
     def _renew(self, now_ns: int) -> None:
         cluster, members = self.cluster, self.cluster.members()
         connected = [entry for entry in members if cluster.peers[entry.id].link is not None]
@@ -208,15 +219,19 @@ class HealthMonitor(BackgroundTask):
         """Step down if *fault* has lasted, and return once there has been none for a while."""
         if fault is None:
             self.fault = self._faulty_since_ns = None
-            if self.stepped_down and now_ns >= self._return_ns:
-                self.stepped_down = False
+            if self.stepped_down and (self.is_tentative or now_ns >= self._return_ns):
+                self.stepped_down = self.is_tentative = False
                 self.runner.trace("node.recovered")
             return
         if self._faulty_since_ns is None:
             self._faulty_since_ns = now_ns
         lasting = fault is Fault.SLOW or now_ns - self._faulty_since_ns >= LASTING_NS  # a vote takes seconds itself
-        if lasting and not self.stepped_down:
+        if lasting:
+            self.is_tentative = False
+        if not self.stepped_down and (lasting or (fault is Fault.CUT_OFF and self.cluster.is_isolated)):
             self.stepped_down = True
+            self.is_tentative = not lasting
+            self.runner.agenda.note_event()
             self.runner.trace("node.stepped-down", problem=fault.value)
         if self.stepped_down:
             self.fault, self._return_ns = fault, now_ns + RETURN_NS

@@ -1,8 +1,14 @@
 """Finds a peer that has stopped responding, long before the failure detector may suspect it.
 
+This is the node's one rule for when a client's request goes around a peer. Compiled requests follow it through
+``_ext/request/awaiting.pyx``, and conversations through `dynafast.core.requests.detours`.
+
 The rule is that of the Python client (``_ext/client/core_silence.pxi``). A peer that owes a response and sends nothing
 gets a PING. If still nothing arrives, another peer gets one too. If that *witness* responds promptly, neither this node
 nor the whole cluster has stalled, and the first peer is *silent* until its next response.
+
+Both steps wait longer for a distant peer. They wait only a little longer for one whose responses were slow for another
+reason, such as its disk, since that does not delay a PING.
 
 A mistake costs little, since silence only changes which replica a request goes to first. The peer still gets its copies
 of all writes, no fallback stands in for it, and it remains the home of its updates.
@@ -10,19 +16,33 @@ of all writes, no fallback stands in for it, and it remains the home of its upda
 
 from dataclasses import dataclass
 from functools import partial
+from typing import Any
 
-from dynafast._ext.request.relay import leave_silent
+from dynafast._ext.request.awaiting import leave_silent, note_awaited
 from dynafast._ext.request.view import Peer
+from dynafast.core.background.responses import Respond
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.health.failure_detector import FailureDetector
-from dynafast.errors import DynafastError
+from dynafast.errors import DynafastError, NotReachedError
 from dynafast.protocol import messages
 
 ASK_MIN_NS = 10_000_000  # before the PING, or twice the peer's usual latency
 GRACE_MIN_NS = 50_000_000  # likewise, before the witness is asked
+DELAY_MAX_NS = 30_000_000  # of that latency, so much counts beyond the peer's distance
 WITNESS_FACTOR = 4  # the silence must have lasted so many times as long as the witness takes
 PING_MS = 1000
+
+
+class SilentPeerError(NotReachedError):
+    """A peer is silent, so its request should go to another one."""
+
+    def __init__(self, peer: Peer) -> None:
+        super().__init__(f"{peer.name} has stopped responding")
+
+
+def is_silent(peer: Peer) -> bool:
+    """Whether requests avoid *peer* where they have a choice."""
+    return peer.silent_ns > peer.heard_ns
 
 
 @dataclass(slots=True)
@@ -35,6 +55,14 @@ class _Check:
     witness: Peer | None = None  # the one that was asked last
 
 
+@dataclass(slots=True, eq=False)
+class _Call:
+    """A request in flight that ends if its peer falls silent."""
+
+    peer: Peer
+    done: Respond[Any]
+
+
 class Silence(BackgroundTask):
     """Sets `Peer.silent_ns`."""
 
@@ -43,18 +71,44 @@ class Silence(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._checks: dict[Peer, _Check] = {}
+        self._calls: list[_Call] = []
+
+    def call[R](self, peer: Peer, request: messages.Request[R], timeout_ms: int, done: Respond[R]) -> None:
+        """Do as `BackgroundRunner.call`, but end with SilentPeerError as soon as *peer* is silent."""
+        if is_silent(peer):
+            done(None, SilentPeerError(peer))
+            return
+        call = _Call(peer, done)
+        self._calls.append(call)
+        self.runner.call(peer, request, timeout_ms, partial(self._end, call))
+
+    def _end(self, call: _Call, response: object, error: DynafastError | None) -> None:
+        if call in self._calls:
+            self._calls.remove(call)
+            call.done(response, error)
 
     def tick(self, now_ns: int) -> None:
         """Take the next step for each peer that owes a response."""
+        self._note_awaited(now_ns)
         earlier, self._checks = self._checks, {}
         for peer in self.cluster.view.peers:
             if peer.owed_ns > peer.heard_ns >= peer.silent_ns and peer.usable and not peer.me:
                 self._check(peer, earlier.get(peer), now_ns)
                 self.tick_by(now_ns)
 
+    def _note_awaited(self, now_ns: int) -> None:
+        """Keep `Peer.owed_ns` set while a request waits. A peer may freeze right after its response to another one."""
+        for call in self._calls:
+            if call.peer.owed_ns <= call.peer.heard_ns:
+                call.peer.owed_ns = now_ns + 1
+        for peer in self.cluster.view.peers:
+            if peer.owed_ns <= peer.heard_ns <= now_ns - ASK_MIN_NS and not peer.me:
+                note_awaited(self.runner.requests)
+                return
+
     def _check(self, peer: Peer, check: _Check | None, now_ns: int) -> None:
-        late_ns = int(2 * (peer.latency_ns or self.runner.component(FailureDetector).round_trip_ns(peer)))
         if check is None or check.owed_ns != peer.owed_ns:
+            late_ns = 2 * self._latency_ns(peer)
             if now_ns - peer.owed_ns < max(ASK_MIN_NS, late_ns) or not self._may_skip(peer):
                 return
             check = _Check(peer.owed_ns, now_ns, now_ns + max(GRACE_MIN_NS, late_ns))
@@ -62,6 +116,10 @@ class Silence(BackgroundTask):
         self._checks[peer] = check
         if now_ns >= check.witness_ns:
             self._ask_witness(peer, check, now_ns)
+
+    def _latency_ns(self, peer: Peer) -> int:
+        distance_ns = self.cluster.distances_ns.get(peer.id, 0)
+        return max(distance_ns, min(int(peer.latency_ns), distance_ns + DELAY_MAX_NS))
 
     def _may_skip(self, peer: Peer) -> bool:
         """Whether the others can serve without *peer*, and no long message on a narrow link explains its silence."""
@@ -81,3 +139,5 @@ class Silence(BackgroundTask):
         is_prompt = error is None and WITNESS_FACTOR * (now_ns - asked_ns) <= now_ns - check.pinged_ns
         if is_prompt and check.owed_ns > peer.heard_ns >= peer.silent_ns and self._may_skip(peer):
             leave_silent(self.runner.requests, peer)
+            for call in [call for call in self._calls if call.peer is peer]:
+                self._end(call, None, SilentPeerError(peer))

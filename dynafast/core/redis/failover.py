@@ -42,6 +42,7 @@ class Failover:
         self._draining = Draining()
         self._named_ns: dict[str, int] = {}  # port -> when this node last named itself to a Sentinel client
         self._closed_ns: dict[str, int] = {}  # port with another master -> when its connections were last closed
+        self._was_tentative = False
 
     def name_master(self, setting: str, now_ns: int) -> Master:
         """Return the master to name to a Sentinel client."""
@@ -75,17 +76,21 @@ class Failover:
     def tick(self, now_ns: int, connections: Collection[RespConnection]) -> None:
         """Close those of the open *connections* that should move. Their commands in flight still get replies."""
         self._draining.tick(now_ns)
-        if not self._health.stepped_down:
+        is_tentative = self._health.is_tentative
+        if not self._health.stepped_down or is_tentative != self._was_tentative:
             self._closed_ns.clear()
+        self._was_tentative = is_tentative
+        if not self._health.stepped_down:
             return
         for setting in REDIS_SETTINGS:
             if self.is_master(setting):
                 self._closed_ns.pop(setting, None)
             elif self._is_due(setting, now_ns):
-                repeated = setting in self._closed_ns
+                # Subscribers would only lose messages if they have come back, or if the fault ends in a moment.
+                spares_subscribers = is_tentative or setting in self._closed_ns
                 self._closed_ns[setting] = now_ns
-                for connection in connections:  # subscribers that have come back would only lose messages
-                    if connection.session.setting == setting and not (repeated and connection.subscriptions):
+                for connection in connections:
+                    if connection.session.setting == setting and not (spares_subscribers and connection.subscriptions):
                         self._draining.add(connection, now_ns)
 
     def _is_due(self, setting: str, now_ns: int) -> bool:

@@ -12,7 +12,7 @@ from random import Random
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
-from dynafast._ext.request.relay import leave_silent
+from dynafast._ext.request.awaiting import leave_silent
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import identity
