@@ -1,4 +1,4 @@
-"""Adds to a client's lane (rules 1 to 3 and 13 of docs/internals/counters.md)."""
+"""Adds to a client's lane (rules 1 to 3, 13 and 14 of docs/internals/counters.md)."""
 
 from copy import copy
 from dataclasses import dataclass, field
@@ -125,7 +125,7 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
     lane = batch.lane
     try:
         if before is None:
-            written = yield from _put_again(call, window, lane, options, by_read=by_read)
+            written = yield from _put_again(call, window, batch, options, by_read=by_read)
         else:
             written = yield from _put_first(call, window, lane, options if by_read else continuing(lane, options))
     except WriteUncertainError, PeerProtocolError:
@@ -147,7 +147,7 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
         batch.outcome = WriteUncertainError(f"{UNCONFIRMED}: the cluster's time has stepped while it was in flight")
         raise batch.outcome
     if before is not None and written.context is not None:  # without a context, the next put would add a sibling
-        memory.lanes.keep(key, lane._replace(context=written.context))
+        memory.lanes.keep(key, lane._replace(context=written.context, written=written))
     batch.outcome = written
 
 
@@ -164,22 +164,56 @@ def _put_first(call: Call, window: CounterWindow, lane: Lane, options: Options) 
 
 
 def _put_again(
-    call: Call, window: CounterWindow, lane: Lane, options: Options, *, by_read: bool
+    call: Call, window: CounterWindow, batch: Increments, options: Options, *, by_read: bool
 ) -> CounterSteps[PutResult]:
     """Send a total once more. If it conflicts with its own first put, it replaces that."""
-    value = _value_of(lane)
-    if by_read and lane.context is not None and (yield from is_current(call, window, lane, lane.number - 1)):
-        return (yield from put(call, window, lane.name, value, lane.context, options, is_second_try=True))
-    options = continuing(lane, options)
+    lane = batch.lane
+    assert lane is not None
+    if by_read and lane.context is not None:
+        is_stored = yield from is_current(call, window, lane, lane.number - 1)
+        if is_stored:
+            return (yield from _put_second(call, window, lane, options))
+        if is_stored is not None and (tombstone := (yield from tombstone_of(call, window, lane))):
+            return (yield from _put_second(call, window, restart(batch, lane, tombstone), options))
     try:
-        return (yield from put(call, window, lane.name, value, lane.context, options, is_second_try=True))
+        return (yield from _put_second(call, window, lane, continuing(lane, options)))
     except RefusedError as error:
         if not _is_conflict(error):
             raise
         context = yield from stored_context(call, window, lane, left_s(call))
-        if context is None:
-            raise
-    return (yield from put(call, window, lane.name, value, context, options, is_second_try=True))
+        if context is not None:
+            return (yield from _put_second(call, window, lane._replace(context=context), continuing(lane, options)))
+        if tombstone := (yield from tombstone_of(call, window, lane)):
+            return (yield from _put_second(call, window, restart(batch, lane, tombstone), options))
+        raise
+
+
+def _put_second(call: Call, window: CounterWindow, lane: Lane, options: Options) -> CounterSteps[PutResult]:
+    return put(call, window, lane.name, _value_of(lane), lane.context, options, is_second_try=True)
+
+
+def tombstone_of(call: Call, window: CounterWindow, lane: Lane) -> CounterSteps[bytes | None]:
+    """Rule 14: return the context of a delete that has taken the lane's last acknowledged put; None without proof."""
+    key = window.series.items.head + lane.name
+    try:
+        found = yield from subcall(call, _read_s(call)).get(key, sloppy=False)
+    except DynafastError:
+        return None
+    ring = call._core.ring
+    if found or ring is None or lane.written is None:
+        return None
+    has_met_put = found.receipt.primaries + lane.written.receipt.primaries > len(ring.serving(key))
+    return found.context if has_met_put else None
+
+
+def restart(batch: Increments, lane: Lane, tombstone: bytes) -> Lane:
+    """Rule 14: let a deleted lane continue with the increments of *batch* alone.
+
+    A new lane would not do, since the put whose outcome is unknown may still be stored. The higher number hides it.
+    """
+    batch.totals = list(accumulate(batch.amounts, initial=0))
+    batch.lane = lane._replace(number=lane.number + 1, total=batch.totals[-1], context=tombstone)
+    return batch.lane
 
 
 def continuing(lane: Lane, options: Options) -> Options:
@@ -196,13 +230,13 @@ def stored_context(call: Call, window: CounterWindow, lane: Lane, timeout_s: flo
     return found.context if any(version.value == _value_of(lane) for version in found.versions) else None
 
 
-def is_current(call: Call, window: CounterWindow, lane: Lane, number: int) -> CounterSteps[bool]:
-    """Rule 13: whether a read quorum has the lane's put with this *number*, or a later one. False after an error."""
+def is_current(call: Call, window: CounterWindow, lane: Lane, number: int) -> CounterSteps[bool | None]:
+    """Rule 13: whether a read quorum has the lane's put with this *number*, or a later one. None after an error."""
     try:
         found = yield from subcall(call, _read_s(call)).get(window.series.items.head + lane.name)
         return bool(found) and window.read_lane(lane.name, found.values, None).number >= number
     except DynafastError, TypeError, ValueError:
-        return False
+        return None
 
 
 def _read_s(call: Call) -> float:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from dynafast._ext.clock import MAX_OFFSET_MS
 from dynafast._ext.keys import item_start, split_item
 from dynafast.client.calls.items import Items
+from dynafast.client.results import PutResult
 from dynafast.errors import RefusedError
 from dynafast.protocol import ITEM_PREFIX
 from dynafast.protocol.limits import TIMEOUT_MAX_MS
@@ -99,7 +100,7 @@ class Zero(NamedTuple):
 class Lane(NamedTuple):
     """The running total of one client. It takes increments until *end*, and *number* counts its puts.
 
-    *used_at* is when its client began the last put, on the core's clock.
+    *used_at* is when its client began the last put, on the core's clock. *written* has acknowledged that put.
     """
 
     name: bytes
@@ -109,6 +110,7 @@ class Lane(NamedTuple):
     total: int = 0
     context: bytes | None = None
     used_at: float = 0.0
+    written: PutResult | None = None
 
 
 class Series:

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Any
 
 from dynafast._ext.client.exchange import Exchange
-from dynafast.client.counters import folding
+from dynafast.client.counters import calls, folding
 from dynafast.client.counters.layout import NEVER, Series, Tuning, encode, era_name
 from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.requests import View, scan
@@ -17,7 +17,7 @@ from dynafast.sim.faults.clock_faults import reset_clock
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.scenarios.cluster import ScenarioCluster, shaped
-from dynafast.sim.workloads.counters import LARGE_PAGES, QUICK, Counting, summarise
+from dynafast.sim.workloads.counters import LARGE_PAGES, LASTING, QUICK, Counting, summarise
 from dynafast.sim.workloads.programs import Script, Sleep
 
 MANUAL = QUICK._replace(ripe_count=10**6, pause_s=0, page_count=100)  # no read folds by itself
@@ -167,6 +167,21 @@ def increment_after_a_delete_beside_a_frozen_home(cluster: CounterCluster) -> No
     home.pause()
     program.finish(program.check_delete(other, MS))
     home.resume()
+
+
+def increment_after_a_delete_that_its_home_has_missed(cluster: CounterCluster) -> None:
+    """The home is cut off, and stores a put with the deleted total. That must not count once the home is back."""
+    # A home that has just started would ask the other replicas before it takes the put.
+    cluster.wait(3)
+    series = Series("deleted", tuning=LASTING)
+    home = cluster.holders(series.items.head)[0]
+    program = cluster.program()
+    other = cluster.program(*cluster.besides(home))
+    other.call(lambda call: call.status())
+    program.finish(program.check_delete(other, MS, before_delete=lambda: cluster.part([home])))
+    cluster.heal()
+    view = program.call(lambda call: calls.read(call, series, {"r": 3}))
+    cluster.expect(view.value() == 1, f"only the last increment counts, not {view.value()}")
 
 
 def counter_on_both_sides(cluster: CounterCluster) -> None:

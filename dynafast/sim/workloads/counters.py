@@ -15,6 +15,7 @@ from dynafast.client.counters.memory import memory_of
 from dynafast.client.counters.reading import survey
 from dynafast.client.counters.requests import CounterSteps, Options, View, left_s, prepare, put
 from dynafast.errors import DynafastError, WriteUncertainError
+from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.counters import CounterHistory
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults.clock_faults import reset_clock
@@ -111,11 +112,12 @@ class Counting(Program):
             "counter-serves", f"{FOLDING_READS} new clients have read a counter, and none has folded it"
         )
 
-    def check_delete(self, other: Program, pause_ns: int) -> Script[None]:
+    def check_delete(self, other: Program, pause_ns: int, before_delete: Callable[[], None] = nothing) -> Script[None]:
         """Check that an increment does not bring back a count that an *other* program has deleted before a pause."""
         series = Series("deleted", tuning=LASTING)
         for amount in (1000, 100):
             yield from self.calling(partial(calls.add, series=series, amount=amount, options={}))
+        before_delete()
         deleting = other.spawn(other.calling(partial(_delete, series=series)))
         while not deleting.done:
             yield Sleep(10 * MS)

@@ -25,6 +25,10 @@ def _in_a_new_lane(
     return send(call, window, key, batch, *rest)
 
 
+def _with_the_same_number(restart: Function, batch: Increments, lane: Lane, tombstone: bytes) -> object:
+    return restart(batch, lane._replace(number=lane.number - 1), tombstone)
+
+
 def _by_the_response(window: CounterWindow, lane: Lane, written: PutResult) -> bool:
     return window.start <= to_ms(written._told()) <= lane.end
 
@@ -169,5 +173,11 @@ BUGS = {
     ),
     "collected-lane-continues": miscounts(
         "increment-after-a-collected-delete", instead(adding, "may_continue", skipped(True))
+    ),
+    # Rule 14: a put whose outcome is unknown, in a deleted lane
+    "restarted-lane-keeps-its-number": Bug(
+        "increment-after-a-delete-that-its-home-has-missed",
+        expecting("only the last increment counts"),
+        around(adding, "restart", _with_the_same_number),
     ),
 }
