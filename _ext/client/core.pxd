@@ -15,7 +15,7 @@ cdef class Turn:
 
 cdef class Health:
     cdef int failures               # since the last hello
-    cdef double trip_s              # how long that hello took; 0: unknown
+    cdef double trip_s              # its distance on the previous connection; 0: unknown
     cdef double avoid_until         # ask other nodes until then
 
 
@@ -64,7 +64,7 @@ cdef class Core:
     cdef Turn await_link_change(self, owner)
     cdef int link_changed(self) except -1
     cdef int agree(self, Link link) except -1
-    cdef int greeted(self, Link link, double trip_s) except -1
+    cdef int greeted(self, Link link) except -1
     cdef int end_turns(self, owner) except -1
     cdef str present_token(self)
     cdef bint renew(self, str address) except -1
@@ -72,8 +72,7 @@ cdef class Core:
     cdef double patience_s(self, double left_s)
     cpdef examine(self, Ticket ticket, double patience_s)
     cdef int examine_link(self, Link link, double patience_s, double now) except -1
-    cdef bint is_silent(self, str address) except -1
-    cdef bint skips_silent(self, str address, double now) except -1
+    cpdef bint is_silent(self, str address) except -1
     cpdef bint is_deserted(self, str address) except -1
     cpdef bint is_alone(self, ticket) except -1
     cpdef lost(self, Link link, reason)
@@ -95,5 +94,9 @@ cdef class Core:
 cdef double quiet_s(Link link) noexcept
 cdef void note_latency(Link link, double took_s) noexcept
 cdef double listen(Core core, Link link, bytes key, double asked_at, double now) except? -1
+cdef bint is_out(Core core, Link link) except -1
+cdef bint is_reached_by_peers(Core core, str address, bytes key) except -1
+cdef double hello_patience_s(double others_s) noexcept
+cdef int pass_over(Link link) except -1
 cpdef double check_timeout(double timeout_s) except -1
 cdef int leave(Core core, Link link, str reason) except -1

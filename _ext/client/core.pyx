@@ -39,7 +39,7 @@ LOOKUP_MAX_S = 30.0  # more time to connect to a host name: the C library's reso
 FAR_S = 10.0  # how long a node must insist on a time from the far future, while no other node contradicts it
 cdef double PATIENCE_MAX_S = 3.0  # a node that owes an answer and is silent for so long must answer a PING
 cdef double PATIENCE_MIN_S = 0.25
-cdef double TRIP_MAX_S = 0.5  # a slower hello comes from a stall, not from distance
+cdef double TRIP_MAX_S = 0.5  # a longer round trip comes from a stall, not from distance
 cdef double QUIET_S = 1.0  # a connection on which nothing has arrived for so long may have died unnoticed
 cdef double _RING_AGE_MAX_S = RING_AGE_MAX_S
 
@@ -60,6 +60,7 @@ __all__ = [
 ]
 
 include "core_silence.pxi"
+include "core_reach.pxi"
 
 
 cdef class Open:
@@ -191,15 +192,17 @@ cdef class Core:
     def received(self, Link link, bytes data, reader=None):
         """Bytes have arrived on the connection of *link*. *reader*: an owner that is awake, and needs no `Wake`."""
         cdef bint greeting = link.state == GREETING
-        cdef double since = link.since
+        cdef double now = self.now()
         cdef list settled
+        if link.silent:
+            _note_return(self, link, link.silence, now)
         try:
-            settled = link.receive(data, self.now())
+            settled = link.receive(data, now)
         except (PeerProtocolError, RequestError) as error:
             self.lost(link, error)
             return
         if greeting and link.state == OPEN:
-            self.greeted(link, min(link.since - since, TRIP_MAX_S))
+            self.greeted(link)
         self.settle(settled, reader)
         if link.queue:
             self.write(link)
@@ -404,7 +407,7 @@ cdef class Core:
                 if not self.is_up(address, now):
                     self.try_back(address, now)
                     last_resort = last_resort or address
-                elif self.skips_silent(address, now):
+                elif _skips(self, address, now):
                     silent = address
                 elif address == self.hedging.outlier or (step == 1 and address in self.ring.slow):
                     slow = address
@@ -414,23 +417,20 @@ cdef class Core:
                 return slow
         return (silent or last_resort) if poor and not self.closed else None
 
-    cdef bint is_silent(self, str address) except -1:
-        cdef Link link = self.links.get(address)
-        return link is not None and link.silent
+    def watch(self, Ticket ticket not None, double since):
+        """Check the node of a request that could have had its response *since* a time. Return when to call again."""
+        return listen(self, ticket.link, None, since, self.now())
 
-    cdef bint skips_silent(self, str address, double now) except -1:
-        """Whether a node is silent. No request may wait for it then, so this also gives up its connection in time."""
+    cpdef bint is_silent(self, str address) except -1:
+        """Whether requests should go around a node: nothing arrives from it, or it hears none of its peers."""
         cdef Link link = self.links.get(address)
-        if link is None or not link.silent:
-            return False
-        patience_s = self.patience_s(self.timeout_s)
-        if link.silence is None or now - link.silence.since < patience_s:
-            return True
-        if link.state == OPEN:
-            self.examine_link(link, patience_s, now)
-        else:
-            self.set_back(address, f"did not accept the connection within {now - link.since:.1f} s")
-        return True
+        return link is not None and is_out(self, link)
+
+    def skip(self, str address):
+        """Note that a request is not sent to a silent node. This gives up its connection in time, or opens a new one."""
+        _skips(self, address, self.now())
+        if address in self.links:
+            self.reach(address)
 
     cpdef bint is_deserted(self, str address) except -1:
         """Whether a node is silent, and its peers suspect it too. Only then do they take over its updates."""
@@ -561,7 +561,7 @@ cdef class Core:
             link.is_uploading()
             link.ping(now)
             self.write(link)
-        elif now - link.pinged_at < max(patience_s, 2 * self.health(link.address).trip_s):
+        elif now - link.pinged_at < max(patience_s, 2 * _distance_s(self, link)):
             return 0
         elif link.is_uploading():
             link.pinged_at = now        # the PING is still behind a large request
@@ -582,7 +582,7 @@ cdef class Core:
         cdef double now = self.now()
         if not self.ring_stale and now - self.ring_read_at < _RING_AGE_MAX_S:
             return
-        if self.ring_ticket is not None and self.ring_ticket.link.silent:
+        if self.ring_ticket is not None and is_out(self, self.ring_ticket.link):
             self.ring_ticket.link.recall(self.ring_ticket)
             self.ring_ticket = None
         if now - self.ring_asked_at < (RING_TIMEOUT_S if self.ring_ticket is not None else RING_PAUSE_S):
@@ -607,7 +607,7 @@ cdef class Core:
             self.pending.append(Send(link))
         return 0
 
-    cdef int greeted(self, Link link, double trip_s) except -1:
+    cdef int greeted(self, Link link) except -1:
         """Take in the hello of a node. If it contradicts an earlier one, no request is sent before the next probe."""
         if self.cluster is not None and link.cluster != self.cluster and (self.agreed or link.queue):
             self.agreed = False
@@ -623,8 +623,9 @@ cdef class Core:
         self.era = max(self.era, link.era)
         if self.agreed:
             self.agree(link)
-        self._health[link.address] = Health()
-        self.health(link.address).trip_s = trip_s
+        _time_again_after_stall(self, link)
+        self.health(link.address).failures = 0
+        self.health(link.address).avoid_until = 0
         self.note(link.address, None)
         return self.link_changed()
 
@@ -637,7 +638,9 @@ cdef class Core:
         return 0
 
     cdef int drop(self, Link link, failure) except -1:
-        cdef list settled = link.lose(failure)
+        cdef list settled
+        _note_end(self, link)
+        settled = link.lose(failure)
         if self.links.get(link.address) is link:
             del self.links[link.address]
         self.pending.append(Close(link))

@@ -1,4 +1,5 @@
-# Part of core.pyx. Tells within a tenth of a second that a node is frozen, or cut off from this client.
+# Part of core.pyx. Tells within a tenth of a second that a node is frozen, or cut off from this client. This is the
+# client's only rule for that: whatever waits for a response calls `listen`, and then asks `is_out`.
 #
 # Silence is a property of a connection, not of a request: a node that is slow or overloaded keeps responding to some.
 #
@@ -7,8 +8,12 @@
 # 3. The witness responds, in a fraction of that time. So neither this client nor the whole cluster has stalled.
 #
 # The connection is then `Link.silent` until the next byte arrives. Its requests are hedged, and new ones go elsewhere.
+# The same holds for a node that responds, but is cut off from its peers. ``core_reach.pxi`` finds that.
+#
+# Distance and load lengthen these times, but a stall does not. The distance is the shortest round trip, and the usual
+# latency leaves out every request that has waited through a silence.
 
-from dynafast._ext.client.link cimport Silence
+from dynafast._ext.client.link cimport Isolation, Silence
 from dynafast._ext.client.messages cimport PING
 
 cdef double ASK_MIN_S = 0.02        # before step 1
@@ -18,6 +23,10 @@ cdef double WITNESS_FACTOR = 4.0
 cdef double BYTES_PER_S = 20e6      # a node that is sent large values gets the time to take them in at this rate
 cdef double LOOK_SHARE = 0.125      # of the silence so far, between two looks at the witness
 
+# A silence that lasts for so long was no false alarm, so its hedges are given back to the budget.
+# Otherwise the client would meet the next fault in debt.
+cdef double FAULT_S = 0.3
+
 
 cdef double quiet_s(Link link) noexcept:
     """Return for how long nothing may arrive before step 1."""
@@ -26,11 +35,39 @@ cdef double quiet_s(Link link) noexcept:
 
 cdef void note_latency(Link link, double took_s) noexcept:
     """Learn how long a request for a key has taken. One long stall says little."""
+    if link.cut_off or link.heard_at - took_s < link.returned_at:
+        return
     link.usual_s += (min(took_s, 2 * quiet_s(link)) - link.usual_s) / 8
 
 
 cdef double listen(Core core, Link link, bytes key, double asked_at, double now) except? -1:
     """Take the next step for a request that has waited since *asked_at*. Return when to call this again."""
+    cdef double due = _check_silence(core, link, key, asked_at, now)
+    if link.silent or link.state != OPEN or link.revision < REACH_REVISION:
+        return due
+    return min(due, _check_isolation(core, link, key, asked_at, now))
+
+
+cdef bint is_out(Core core, Link link) except -1:
+    """Whether requests should go around the node of *link*."""
+    return link.silent or (link.cut_off and _stays_cut_off(core, link))
+
+
+cdef double hello_patience_s(double others_s) noexcept:
+    """Return after how long a new connection is silent, if the HELLOs of other nodes have taken *others_s*."""
+    return max(HELLO_MIN_S, WITNESS_FACTOR * others_s)
+
+
+cdef int pass_over(Link link) except -1:
+    """Note that a new connection has been without a HELLO for its `hello_patience_s`."""
+    if link.silence is None:
+        link.silence = Silence.__new__(Silence)
+        link.silence.since = link.since
+    link.silent = True
+    return 0
+
+
+cdef double _check_silence(Core core, Link link, bytes key, double asked_at, double now) except? -1:
     cdef Silence silence = link.silence
     cdef double due
     if silence is None:
@@ -49,25 +86,84 @@ cdef double listen(Core core, Link link, bytes key, double asked_at, double now)
     if silence.is_behind_upload(link):
         silence.since, silence.witness = now, None
     elif not link.silent:
-        link.silent = _has_witness(core, link, key, now)
+        link.silent = _has_witness(core, link, silence, key, now)
     return now + LOOK_SHARE * max(now - silence.since, GRACE_MIN_S)
 
 
 cdef double _grace_s(Core core, Link link) except? -1:
     cdef double least_s = GRACE_MIN_S if link.state == OPEN else HELLO_MIN_S
-    return max(least_s, 2 * link.usual_s, 2 * core.health(link.address).trip_s) + link.handed_bytes / BYTES_PER_S
+    return max(least_s, 2 * link.usual_s, 2 * _distance_s(core, link)) + link.handed_bytes / BYTES_PER_S
 
 
-cdef bint _has_witness(Core core, Link link, bytes key, double now) except -1:
-    """Whether another node has responded promptly. If it was slow, or remains silent itself, ask again."""
-    cdef Silence silence = link.silence
+cdef double _distance_s(Core core, Link link) except? -1:
+    """Return the round trip to a node. A HELLO alone may have waited for a stall, so it never raises that."""
+    cdef double earlier_s = core.health(link.address).trip_s
+    if link.state != OPEN:
+        return earlier_s
+    if link.is_timed or not earlier_s:
+        return min(link.trip_s, TRIP_MAX_S)
+    return min(link.trip_s, earlier_s)
+
+
+cdef int _time_again_after_stall(Core core, Link link) except -1:
+    """Send a PING after a slow HELLO of a node that was silent or down. It tells whether the node is distant."""
+    if link.trip_s > ASK_MIN_S and (link.returned_at == link.since or core.health(link.address).failures):
+        link.send_now(Request(PING), link.since)
+        core.write(link)
+    return 0
+
+
+cdef int _note_return(Core core, Link link, Silence check, double now) except -1:
+    """Note that a node ceases to be silent or cut off. *check* has found it so."""
+    if check is not None and now - check.since >= FAULT_S:
+        core.hedging.refund(link.hedges)
+    link.hedges = 0
+    link.returned_at = now
+    return 0
+
+
+cdef int _note_end(Core core, Link link) except -1:
+    """Keep what is known about the node of a connection that is about to end."""
+    if link.state == OPEN and link.address in core._health:
+        core.health(link.address).trip_s = _distance_s(core, link)
+    if link.hedges:
+        _note_return(core, link, link.isolation if link.cut_off else link.silence, core.now())
+    link.cut_off = False
+    return 0
+
+
+cdef bint _skips(Core core, str address, double now) except -1:
+    """Whether a node `is_out`. No request may wait for it then, so this also gives up a silent connection in time."""
+    cdef Link link = core.links.get(address)
+    cdef double patience_s
+    if link is None:
+        return False
+    if not link.silent:
+        return is_out(core, link)
+    patience_s = core.patience_s(core.timeout_s)
+    if link.silence is None or now - link.silence.since < patience_s:
+        return True
+    if link.state == OPEN:
+        core.examine_link(link, patience_s, now)
+    else:
+        core.set_back(address, f"did not accept the connection within {now - link.since:.1f} s")
+    return True
+
+
+cdef bint _has_witness(Core core, Link link, Silence silence, bytes key, double now) except -1:
+    """Whether another node has responded promptly. If it was slow, or remains silent itself, ask again.
+
+    The witness of an `Isolation` must have heard one of its own peers in that time.
+    """
+    cdef bint needs_peer = type(silence) is Isolation
     cdef Ticket last = silence.witness
     cdef double prompt_s = (now - silence.since) / WITNESS_FACTOR
     cdef Link other
     cdef str address = None
     if last is not None:
         if last.response is not None and last.link.heard_at - silence.witness_at <= prompt_s:
-            return True
+            if not needs_peer or _has_reached(last):
+                return True
         if not last.is_settled():
             if now - silence.witness_at <= prompt_s:
                 return False
@@ -77,10 +173,16 @@ cdef bint _has_witness(Core core, Link link, bytes key, double now) except -1:
     address = address or core.choose(key, (link.address,), False)
     if address is not None:
         other = core.link(address)
-        silence.witness, silence.witness_at = other.send(Request(PING), now + PATIENCE_MAX_S, None), now
-        if other.state == OPEN:
-            core.write(other)
+        silence.witness = _ask_reach(core, other, None, now) if needs_peer else _ask_ping(core, other, now)
+        silence.witness_at = now
     return False
+
+
+cdef Ticket _ask_ping(Core core, Link link, double now):
+    cdef Ticket ticket = link.send(Request(PING), now + PATIENCE_MAX_S, None)
+    if link.state == OPEN:
+        core.write(link)
+    return ticket
 
 
 cdef list _unresponsive(Core core, double since):
@@ -103,7 +205,7 @@ cdef bint _ask_witness_for_ring(Core core, Link link) except -1:
     """
     cdef Ticket witness = None if link.silence is None else link.silence.witness
     cdef double now = core.now()
-    if witness is None or witness.link.state != OPEN or witness.link.silent:
+    if witness is None or witness.link.state != OPEN or is_out(core, witness.link):
         return False
     if now - core.ring_asked_at < RING_PAUSE_S:
         return True

@@ -27,6 +27,7 @@ cdef class Choice:
     cdef str pick(self, failure, bint hedgeable, bint poor)
     cdef str decider(self, failure)
     cdef bint is_update(self) except -1
+    cdef bint may_pass_home(self, str home) except -1
     cdef str instead_of(self, str silent)
 
 

@@ -5,8 +5,9 @@ asked. The outcome is unknown after ``timeout`` and ``uncertain``, and when a co
 the request was handed over. Then a write is sent again, marked as a repeat, until its time is over. The nodes recognise
 the write by its write id, and it takes effect once (docs/reference/protocol.md, section 9).
 
-A request leaves a node that is silent and that its peers suspect. If no node has its quorum, it keeps trying until its
-time is over, unless it has done nothing, and the nodes had noticed the failure before its call began.
+Every read, and every write with a write id, is hedged if its node is silent. Other requests leave such a node once its
+peers suspect it. If no node has the quorum for a request, it keeps trying until its time is over, unless it has done
+nothing, and the nodes had noticed the failure before its call began.
 
 No node applies a change of an atomic key after its deadline. The client reports an unknown outcome only then, and its
 next request about that key *settles* the change: whatever has not taken effect by then never will.
@@ -29,16 +30,16 @@ from dynafast.errors import (
     WriteUncertainError,
 )
 from dynafast.protocol.limits import STAMP_AGE_MAX_MS, STAMP_LEAD_MAX_MS
-from dynafast.protocol import Next, Op, is_uint, meaning
+from dynafast.protocol import Level, Next, Op, is_uint, meaning
 
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF
 
 cimport cython
 
-from dynafast._ext.client.core cimport leave, listen, note_latency, quiet_s
+from dynafast._ext.client.core cimport is_out, is_reached_by_peers, leave, listen, note_latency, quiet_s
 from dynafast._ext.client.hedging cimport OVERDRAFT
-from dynafast._ext.client.link cimport OPEN, Ticket
+from dynafast._ext.client.link cimport OPEN, Link, Ticket
 from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Response, Done, Receipted, Written
 from dynafast._ext.clock cimport time_to_ms
 
@@ -54,10 +55,12 @@ RESTS_S = Backoff(0.1, 1.0)  # after each refusal as `overloaded` that the budge
 QUORUM_WAIT_S = 1.0
 UNSETTLED_MAX = 4096  # atomic keys with a change whose outcome is unknown
 
-# A long poll may be quiet for so long before its node gets a PING. So may a new connection to a distant node.
+# A request that cannot be hedged may be quiet for so long before its node gets a PING.
+# So may a new connection to a distant node.
 cdef double LONG_QUIET_S = 0.5
 cdef double LATE_S = 0.1  # a response that takes longer may come from a sick node
 cdef int _RANGE = Op.RANGE
+cdef frozenset _READS = frozenset([op for op in Op if op.right is Level.READ])
 cdef double _FOREVER = float("inf")
 
 __all__ = ["Batch", "Exchange", "Steps", "Wait", "advance", "has_silent_home"]
@@ -289,13 +292,15 @@ cdef class Exchange(Steps):
         if self.failure is None:
             self.first_asked_at = now
         self.hedge_at = now + core.hedging.delay_s() if self.hedgeable else _FOREVER
-        if is_first:
+        if is_first or (self.failure is None and _may_hedge(self)):
             core.hedging.count(now)
         if self.sloppy_range and self.request.preferred is None and not core.has_replica(self.key, choice.tried):
             allow_fallbacks(self.request)
         # A dead connection makes a write uncertain. Neither the last node nor the small side of a split can retry it.
         if self.effect and (self.may_degrade or (core.ring is not None and address in core.ring.dead)):
             core.confirm(address)
+        if self.request.op == PUT and choice.is_update():
+            _hold_while_stalled(core, address)
         self.ticket = core.send(address, self.request, self.deadline, self.owner)
         self.listen_at = now + quiet_s((<Ticket>self.ticket).link) if choice.only is None else _FOREVER
         return True
@@ -313,7 +318,7 @@ cdef class Exchange(Steps):
             ticket = self.race.hedge
         if now >= self.listen_at:
             self.watch(ticket, now)
-        if ticket.link.silent and self.listen_at != _FOREVER:
+        if (ticket.link.silent or ticket.link.cut_off) and self.listen_at != _FOREVER:
             self.leave_silent(now)
         if now >= self.look_at:
             self.core.examine(ticket, self.patience_s)
@@ -334,13 +339,15 @@ cdef class Exchange(Steps):
         if not _may_hedge(self) and (core.ring is None or ticket.link.address not in core.ring.dead):
             since = max(since, ticket.link.heard_at) + LONG_QUIET_S
         self.listen_at = listen(core, ticket.link, self.key, since, now)
-        if ticket.link.silent and hedge is not None and not hedge.is_settled():
+        if hedge is not None and not hedge.is_settled() and is_out(core, ticket.link):
             self.listen_at = min(self.listen_at, listen(core, hedge.link, self.key, since, now))
         return 0
 
     cdef int leave_silent(self, double now) except -1:
         """Hedge a request whose node is silent. Give up on the node of the last copy once its peers have done so."""
         cdef Ticket last = self.ticket
+        if not is_out(self.core, self.race.hedge.link if self.race is not None and last.is_settled() else last.link):
+            return 0
         if self.race is None and _may_hedge(self):
             self.hedge_silent()
         if self.race is None and self.has_second_try and self.choice.is_update():
@@ -351,7 +358,7 @@ cdef class Exchange(Steps):
             last = self.race.hedge
         if last.is_settled() or (last.link.state != OPEN and now - last.link.since < LONG_QUIET_S):
             return 0
-        if self.core.is_deserted(last.link.address):
+        if last.link.silent and self.core.is_deserted(last.link.address):
             leave(self.core, last.link, "it is silent, and the other nodes cannot reach it")
         return 0
 
@@ -364,6 +371,7 @@ cdef class Exchange(Steps):
         self.hedge_at = _FOREVER
         if ticket.handed:
             if self.core.hedging.spend(OVERDRAFT + len(ticket.link.handed)):
+                ticket.link.hedges += 1
                 self.race = begin_race(self, address, for_silence=True)
         elif address not in self.choice.tried:
             ticket.link.recall(ticket)
@@ -426,7 +434,7 @@ cdef class Exchange(Steps):
                     _check_stamp(self, ticket.response)
                 if self.hedgeable:
                     self.core.hedging.responded(self.address, took_s)
-                if self.listen_at != _FOREVER and took_s > 0 and _may_hedge(self):
+                if self.listen_at != _FOREVER and took_s > 0 and _is_about_one_key(self):
                     note_latency(ticket.link, took_s)
                 if took_s > LATE_S and self.key is not None:
                     self.core.doubt(self.address, ticket.link.heard_at)
@@ -628,12 +636,29 @@ def advance(steps):
     return result
 
 
-cdef inline bint _may_hedge(Exchange exchange) noexcept:
-    """Whether the request is about one key, so that another node can take it if the first one is silent."""
+cdef inline bint _may_hedge(Exchange exchange) except -1:
+    """Whether another node can take the request while the first one still has it."""
+    return exchange.choice.only is None and (_is_about_one_key(exchange) or exchange.request.op in _READS)
+
+
+cdef inline bint _is_about_one_key(Exchange exchange) noexcept:
+    """Whether the time that the request takes tells about the usual latency of its node."""
     cdef int op = exchange.request.op
-    if exchange.key is None or exchange.choice.only is not None:
-        return False
     return op == GET or op == PUT or op == CHANGE or op == _RANGE
+
+
+cdef int _hold_while_stalled(Core core, str address) except -1:
+    """Hand nothing to a node that is silent, or has just lost against a hedge, until it responds again.
+
+    An update that was not handed can start again elsewhere. One that was handed is uncertain if another one wins there.
+    """
+    cdef Link link = core.links.get(address)
+    if link is None or link.state != OPEN or link.unconfirmed:
+        return 0
+    if link.silent or (address == core.hedging.stalled and link.handed):
+        link.unconfirmed = True
+        link.put_ping()
+    return 0
 
 
 cdef bint _may_pass(Exchange exchange, error) except -1:

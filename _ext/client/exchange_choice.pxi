@@ -57,7 +57,7 @@ cdef class Choice:
                 return first
         elif self.is_update():
             first = self.decider(failure)
-            if first is not None and not core.is_deserted(first):
+            if first is not None and not self.may_pass_home(first):
                 return None if first in self.tried else first
         if not poor:                    # the node that has refused may be the one that is cut off
             return core.choose(self.key, self.tried, False) or core.not_ruled_out(self.tried)
@@ -66,10 +66,21 @@ cdef class Choice:
     cdef bint is_update(self) except -1:
         return self.key is not None and self.request.options and self.request.options.get("only")
 
+    cdef bint may_pass_home(self, str home) except -1:
+        """Whether an update should go to another node, because its *home* is silent.
+
+        That helps only once the peers have taken over, or if they can relay it. A touch needs no home.
+        """
+        if not self.core.is_silent(home):
+            return False
+        if self.request.options.get("touch"):
+            return True
+        return self.core.is_deserted(home) or is_reached_by_peers(self.core, home, self.key)
+
     cdef str instead_of(self, str silent):
         """Return a node for the hedge of a request that waits for a *silent* one, or None. Each is returned once."""
         cdef str address
-        if self.is_update() and not self.core.is_deserted(silent):
+        if self.is_update() and not self.may_pass_home(silent):
             return None
         self.hedged = self.hedged or [silent]
         address = self.core.choose(self.key, self.hedged, False)

@@ -23,6 +23,7 @@ cdef class Hedging:
     cdef void count(self, double now) noexcept
     cdef double delay_s(self) noexcept
     cdef bint spend(self, Py_ssize_t overdraft) noexcept
+    cdef void refund(self, Py_ssize_t copies) noexcept
     cdef bint takes_probe(self, double now) noexcept
     cdef int responded(self, str address, double took_s) except -1
     cdef int lost(self, str address, str winner, double now) except -1

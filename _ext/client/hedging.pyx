@@ -9,6 +9,7 @@ which all nodes are slow makes no outlier. There is one outlier at most, so a bu
 Hedges, and immediate retries after ``overloaded``, share one budget, which grows by a twentieth with each request.
 Those retries may overdraw it, so a client of an overloaded cluster is in debt, and hedges no read that is merely late.
 Hedges for a silent node may overdraw it further, by as many requests as wait for that node.
+They are refunded if the silence lasts.
 """
 
 cdef double DELAY_MIN_S = 0.012  # below this, the scheduler of a healthy machine would cause hedges
@@ -31,7 +32,7 @@ cdef class Hedging:
     """The budget and the outcomes of one client's hedges.
 
     Attributes:
-        requests: how many requests for keys the client has begun.
+        requests: how many requests that can be hedged the client has begun.
         hedges: how many hedges it has sent for them.
         budget: how many further copies it may send now; negative: it is in debt.
         outlier: the address of the node to ask last, or None.
@@ -59,6 +60,10 @@ cdef class Hedging:
             return False
         self.budget -= 1
         return True
+
+    cdef void refund(self, Py_ssize_t copies) noexcept:
+        """Give copies back to the budget."""
+        self.budget = min(self.budget + copies, BUDGET_MAX)
 
     cdef bint takes_probe(self, double now) noexcept:
         """Whether the next read should test the outlier. It does so only if a hedge can rescue it."""

@@ -2,8 +2,9 @@
 
 A node that starts on an empty data directory may found a second cluster at a known address. A client that asked it
 would find no data, and its writes would be lost. So the client connects to all of its addresses, and compares the
-cluster ids in their hellos. Once one node has responded, the others get `STRAGGLER_S` seconds. If a later hello names
-another cluster, the core asks for a new probe.
+cluster ids in their hellos. Once one node has responded, the others get `STRAGGLER_S` seconds. Once most have
+responded, the others get only the time after which any new connection counts as silent. If a later hello names another
+cluster, the core asks for a new probe.
 
 If the addresses lead to several regions, the first probe also chooses among them.
 
@@ -12,6 +13,7 @@ May not: touch a socket, a clock or a random source; wait.
 
 from dynafast.errors import NotReachedError, RefusedError, RequestError
 
+from dynafast._ext.client.core cimport hello_patience_s, pass_over
 from dynafast._ext.client.link cimport CLOSED, OPEN, Link
 
 STRAGGLER_S = 0.5
@@ -40,6 +42,7 @@ cdef class Probe:
         """Look at the connections. When this returns True, either the core has a cluster or `failure` says why not."""
         cdef Link link
         cdef list greeted, silent
+        cdef double overdue_at
         self.links = [self.core.link(link.address) if link.blameless else link for link in self.links]
         greeted = [link for link in self.links if link.state == OPEN]
         silent = [link for link in self.links if link.state != OPEN and link.state != CLOSED]
@@ -50,13 +53,18 @@ cdef class Probe:
         if greeted:
             self.until = max(self.begun_at, min([link.since for link in greeted]))
             self.until += min(STRAGGLER_S, (self.deadline - self.begun_at) / 4)
-        self.until = min(self.until, self.deadline)
+        overdue_at = self.until = min(self.until, self.deadline)
+        if _is_conclusive(self, greeted):
+            self.until = min(self.until, self.begun_at + hello_patience_s(_majority_s(self, greeted)))
         if silent and self.core.now() < self.until:
             if self.change is None or self.change.settled:
                 self.change = self.core.await_link_change(self.owner)
             return False
         for link in silent:
-            self.core.set_back(link.address, "did not accept the connection in time")
+            if self.core.now() < overdue_at:
+                pass_over(link)
+            else:
+                self.core.set_back(link.address, "did not accept the connection in time")
         if greeted:
             if self.core.cluster is None:
                 _choose_region(self.core, greeted)
@@ -91,6 +99,25 @@ cdef class Probe:
                 return link.failure
         link = self.links[len(self.links) - 1]
         return link.failure or NotReachedError(f"{link.address} did not accept the connection in time")
+
+
+cdef bint _is_conclusive(Probe probe, list greeted) except -1:
+    """Whether most addresses have responded, and no other one could change the choice of the region."""
+    cdef Link link
+    cdef str zone = probe.core.zone
+    if 2 * len(greeted) <= len(probe.links):
+        return False
+    for link in greeted:
+        if zone is None or link.region is None or zone.startswith(link.region):
+            return True
+    return False
+
+
+cdef double _majority_s(Probe probe, list greeted) except? -1:
+    """Return how long most addresses have taken to respond."""
+    cdef Link link
+    cdef list times = sorted([link.since for link in greeted])
+    return max(0.0, times[len(probe.links) // 2] - probe.begun_at)
 
 
 cdef int _choose_region(Core core, list greeted) except -1:

@@ -226,6 +226,7 @@ class Op(IntEnum):
     TOP = 80, "prefix", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     USAGE = 81, "prefix partition cursor", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     STANDBY = 60, "step role", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    REACH = 160, "name", Role.CLIENT | Role.PEER, Level.READ, Scope.NO_KEYS
     HORIZON = 130, "", Role.CLIENT | Role.PEER, Level.WRITE, Scope.NO_KEYS
     PROMISE = 131, "step", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SETTINGS = 196, "section changes", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS

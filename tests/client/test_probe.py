@@ -35,15 +35,38 @@ def test_the_client_works_once_the_other_cluster_is_gone() -> None:
 
 
 @pytest.mark.parametrize(
-    ("door", "wait_s"), [(Door.OPEN, 0), (Door.REFUSES, 0), (Door.HANGS, STRAGGLER_S), (Door.FROZEN, STRAGGLER_S)]
+    ("nodes", "door", "wait_s"),
+    [
+        (3, Door.OPEN, 0),
+        (3, Door.REFUSES, 0),
+        (3, Door.HANGS, 0.1),
+        (3, Door.FROZEN, 0.1),
+        (2, Door.FROZEN, STRAGGLER_S),
+    ],
 )
-def test_only_a_silent_node_delays_and_only_the_first_call(door: Door, wait_s: float) -> None:
-    world = World(probe=True)
+def test_only_a_silent_node_delays_and_only_the_first_call(nodes: int, door: Door, wait_s: float) -> None:
+    world = World(nodes, probe=True)
     world.doors[world.addresses[0]] = door
     begun = world.now
     world.put()
     world.get()
     assert world.now - begun == pytest.approx(wait_s, abs=0.05)
+
+
+@pytest.mark.parametrize("seconds", [(0.4, 0.2, 0.2), (0.4, 0.4, 0.001)])
+def test_a_slow_address_is_compared_unless_most_others_are_much_faster(seconds: tuple[float, ...]) -> None:
+    world = World(probe=True)
+    world[0].cluster = OTHER
+    world.delay_s = dict(zip(world.addresses, seconds, strict=True)).__getitem__
+    with pytest.raises(RefusedError, match="different clusters"):
+        world.put()
+
+
+def test_a_distant_address_is_not_considered_down() -> None:
+    world = World(probe=True)
+    world.delay_s = dict(zip(world.addresses, (0.3, 0.001, 0.001), strict=True)).__getitem__
+    world.put()
+    assert world.core.down == {}
 
 
 def test_a_short_timeout_shortens_the_wait() -> None:

@@ -2,8 +2,10 @@
 
 import pytest
 
+from dynafast import PutResult
 from dynafast.errors import OverloadedError, RefusedError, UnavailableError, WriteUncertainError
-from tests.client.fake import CHANGE, GET, PING, PUT, Fail, Twist
+from dynafast.protocol import Op
+from tests.client.fake import CHANGE, CHECK, GET, PING, PUT, Fail, Twist
 from tests.client.world import Door, World, asked
 
 
@@ -124,11 +126,98 @@ def test_an_update_leaves_its_node_only_once_the_other_nodes_suspect_it(world):
 
 
 def test_an_update_at_a_silent_node_ends_as_uncertain_if_no_witness_is_left(world):
-    freeze(world, 0)
     for number in (1, 2):
         world.later(lambda number=number: world.kill(number), 0.5)
     with pytest.raises(WriteUncertainError):
-        world.update(lambda _: b"v", b"new", timeout=60)
+        world.update(lambda _: freeze(world, 0) or b"v", b"new", timeout=60)
+
+
+def test_an_update_is_not_handed_to_a_home_that_has_failed_its_read(world):
+    freeze(world, 0)
+    for node in world.nodes.values():
+        world.later(lambda node=node: node.dead.add(world.addresses[0]), 0.7)
+    world.update(lambda _: b"v", b"new")
+    assert ["repeat" in request[-1] for request in world[1].requests(PUT)] == [False]
+
+
+def test_nodes_of_the_last_release_get_no_reach(world):
+    delay(world, 1, 0.001, 0.001)
+    world.update(lambda _: b"v", b"new")
+    assert asked(world, Op.REACH) == [0, 0, 0]
+
+
+def stall(world, seconds):
+    """Let the first node send nothing for a while."""
+    until = world.now + seconds
+    world.delay_s = lambda address: max(0.001, until - world.now) if address == world.addresses[0] else 0.001
+
+
+def put_many(world, count):
+    failed = {}
+    world.run(lambda call: call.put_many([(b"k%d" % number, b"v") for number in range(count)], failed))
+    assert not failed
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda world: world.run(lambda call: call.touch(b"k", 60)),
+        lambda world: [world.run(lambda call: call.status()) for _ in range(12)],
+        lambda world: put_many(world, 300),
+    ],
+    ids=["touch", "status", "bulk"],
+)
+def test_any_call_passes_a_node_that_stalls_again_and_again(world, call):
+    for _ in range(3):
+        stall(world, 1)
+        assert 0.01 < took_s(world, lambda: call(world)) < 0.15
+        world.settle(1.5)
+
+
+def test_the_command_of_an_operator_is_not_hedged(world):
+    for _ in range(12):
+        stall(world, 0.3)
+        world.run(lambda call: call.check(at=None, timeout=None))
+        world.settle(0.5)
+    assert asked(world, CHECK)[0] > 0
+    assert sum(asked(world, CHECK)) == 12
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_hello_that_has_waited_for_a_stall_is_no_distance(world, is_new):
+    if is_new:
+        world = World(probe=True)
+    world.core.disconnect("the test needs new connections")
+    world.perform()
+    stall(world, 0.4)
+    world.put()
+    world.settle(1)
+    stall(world, 1)
+    assert 0.05 < took_s(world, world.put) < 0.1
+
+
+def test_requests_that_have_waited_for_a_stall_do_not_raise_the_usual_latency(world):
+    options = {"only": True}
+    stall(world, 0.5)
+    world.run(lambda call: call._writing_all(PutResult, [(b"u%d" % n, b"v", None) for n in range(50)], options))
+    assert asked(world, PUT) == [50, 0, 0]
+    stall(world, 1)
+    assert took_s(world, world.put) < 0.1
+
+
+@pytest.mark.parametrize("trip_s", [0.2, 0.5])
+def test_a_distant_node_beside_near_ones_is_not_silent(trip_s):
+    world = World(probe=True)
+    delay(world, trip_s, 0.001, 0.001)
+    for _ in range(2):
+        world.put()
+        world.settle(1)
+        for _ in range(10):
+            world.put()
+        world.core.disconnect("the test needs new connections")
+        world.perform()
+    assert asked(world, PUT)[0] >= 20
+    assert world.core.hedging.hedges == 0
 
 
 SPLIT = Fail("unavailable", {"cut_off": 2, "cut_off_ms": 10_000})

@@ -110,6 +110,7 @@ def test_only_these_operations_need_no_admin() -> None:
         "TOP",
         "USAGE",
         "LIMITS",
+        "REACH",
     }
     assert {op.name for op in Op if op.right < Level.WRITE} == reading
     assert {op.name for op in Op if op.right is Level.WRITE} == {

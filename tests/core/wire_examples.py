@@ -35,6 +35,8 @@ def examples(cluster):
     return [
         *((op, []) for op in (Op.PING, Op.CHECK, Op.GOODBYE, Op.HORIZON)),
         (Op.HOME, [[1]]),
+        (Op.REACH, [None]),
+        (Op.REACH, ["n1"]),
         (Op.GOSSIP, [{"hash": 1, "entries": []}]),
         (Op.GOSSIP, [{"entries": [{**other.to_wire(), "version": 0, "generation": 0, "follows": [other.id]}]}]),
         (Op.GOSSIP, [{"digests": [[other.id, 1, 1]], "removed": 0}]),

@@ -79,6 +79,10 @@ class LogReaders:
             address = self._place.address_of(log)
             if reader.ticket is not None or now < reader.due or not address:
                 continue
+            if self._requests.avoids(address):
+                # Its keys stay free for the other readers.
+                self._requests.put_off(reader, address)
+                continue
             reader.keys = self._next_keys(reader, FEED_KEYS_MAX)
             wait_ms = 0
             if reader.keys:

@@ -4,7 +4,7 @@ from typing import TypedDict
 
 from msgspec import Struct
 
-from dynafast.protocol.messages.base import Map, NodeId, Request, UInt, UInt63
+from dynafast.protocol.messages.base import Label, Map, NodeId, Request, UInt, UInt63
 
 
 class ClockReport(Struct, array_like=True):
@@ -66,6 +66,12 @@ class Ping(Request[Heartbeat]):
     """Asks for a sign of life."""
 
     is_lenient = True
+
+
+class Reach(Request[bool]):
+    """Asks whether the member with this name responds to the node. None stands for any member on another host."""
+
+    name: Label | None
 
 
 class Home(Request[list[UInt]]):

@@ -99,9 +99,14 @@ class TrialClient:
             core.disconnect("the client has moved")
             self._perform_effects()
         if len(self._links) < len(order):
+            missing = [node for node in self._nodes.values() if node not in self._links]
             for address in self._addresses:
                 core.link(address)
             self._perform_effects()
+
+            # The client may time a new connection by a PING, whose response must come before the nodes change places.
+            for node in missing:
+                self._channels[node].flush()
 
         # A client that continues still has messages in flight, so its addresses keep their nodes.
         if not begin.resumes:

@@ -98,7 +98,7 @@ def read_is_lost_after_a_refusal(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=4)
 def second_try_goes_across_a_split(cluster: ScenarioCluster) -> None:
-    """A client loses the home of an open lane, and cannot read a quorum. So its second try goes to that home too."""
+    """A client loses the home of an open lane, and cannot read a quorum. So its second try waits for that home too."""
     program = Program(cluster.sim, "counting", timeout_ms=TIMEOUT_MS)
     program.place = program.name
     for _ in range(2):
@@ -114,6 +114,32 @@ def second_try_goes_across_a_split(cluster: ScenarioCluster) -> None:
     cluster.expect(cluster.world.now - learnt_ns < 1000 * MS, "a lost second try does not wait for its quorum")
     cluster.heal()
     cluster.wait(5)
+    value = program.call(lambda call: calls.read(call, COUNTER, {})).value()
+    cluster.expect(value == 3, f"each increment counts once: {value}")
+
+
+@shaped(nodes=4)
+def second_try_meets_a_split(cluster: ScenarioCluster) -> None:
+    """The home of an open lane freezes. Then a split takes the replica that has got the second try."""
+    program = Program(cluster.sim, "counting", timeout_ms=TIMEOUT_MS)
+    program.place = program.name
+    for _ in range(2):
+        program.call(lambda call: calls.add(call, COUNTER, 1, {}))
+        cluster.wait(0.2)
+    home, _, last = cluster.holders(COUNTER.items.head)
+    near = [last, cluster.others(COUNTER.items.head)[0]]
+
+    def split_at_second_try(request: Request, _address: str) -> None:
+        if request.op == Op.PUT and not request.options and not cluster.sim.network.blocked:
+            _cut_off(cluster, program, *near)
+
+    vars(program)["sending"] = split_at_second_try
+    home.running.pause()
+    task = program.spawn(program.calling(lambda call: calls.add(call, COUNTER, 1, {})))
+    cluster.until(lambda: task.done, "the call ends")
+    cluster.expect(task.error is None, f"the increment succeeds with two hosts: {task.error}")
+    home.running.resume()
+    cluster.heal()
     value = program.call(lambda call: calls.read(call, COUNTER, {})).value()
     cluster.expect(value == 3, f"each increment counts once: {value}")
 

@@ -17,7 +17,7 @@ BUGS = {
     "client-awaits-suspected-node": waits(EVEN, instead(programs._WatchedCore, "is_deserted", lambda *_: False)),
     "increment-has-no-second-try": showing(f"{INVARIANT}: fails")(EVEN, instead(adding, "TRIES_MAX", 1)),
     "increment-has-no-third-try": Bug(
-        "second-try-goes-across-a-split", expecting("succeeds with two hosts"), instead(adding, "TRIES_MAX", 2)
+        "second-try-meets-a-split", expecting("succeeds with two hosts"), instead(adding, "TRIES_MAX", 2)
     ),
     "restart-counts-as-split": Bug(
         "increment-outlasts-a-restart", expecting("outlasts a restart"), instead(Node, "count_cut_off", lambda _node: 1)

@@ -1,0 +1,209 @@
+"""The client goes around a faulty machine of a simulated cluster, each time, and around no healthy one."""
+
+from itertools import count
+
+import pytest
+
+from dynafast.client.calls.items import Items
+from dynafast.client.counters import calls
+from dynafast.client.counters.layout import Series
+from dynafast.client.feed.consumer import Consumer
+from dynafast.errors import WriteUncertainError
+from dynafast.protocol import Op
+from dynafast.sim.machines.world import MS, SECOND
+from dynafast.sim.scenarios.cluster import KEY, ScenarioCluster
+from dynafast.sim.scenarios.feed import FeedCluster
+from dynafast.sim.sla.faults import CUT_FROM_CLIENTS, CUT_FROM_PEERS, FROZEN, KILLED, MACHINE_FAULTS
+from dynafast.sim.sla.run import STARTED_NS
+from dynafast.sim.workloads.counters import LASTING
+from dynafast.sim.workloads.programs import Program, Sleep
+
+NUMBERS = count()
+
+
+class Stage(ScenarioCluster):
+    """Three machines, and a client that has used each of them."""
+
+    def __init__(self, **options):
+        super().__init__(**{"nodes": 3} | options)
+        self.begin()
+        self.wait(STARTED_NS / SECOND)
+        self.user = self.program()
+
+    def program(self):
+        program = Program(self.sim, f"user {next(NUMBERS)}", timeout_ms=5000)
+        for number in range(20):
+            program.call(lambda call, number=number: call.get(b"%d" % number))
+        return program
+
+    def strike(self, fault, key):
+        """Begin a fault at the home of a key. Return the function that ends it, and waits for the cluster."""
+        home = self.holders(key)[0]
+        end = MACHINE_FAULTS[fault](self.sim, [host for host in self.hosts if host.label == home.label], None)
+
+        def recover():
+            self.wait(1)
+            end()
+            self.rest()
+            self.wait(3)
+
+        return recover
+
+    def took_ms(self, begin):
+        began_ns = self.world.now
+        self.user.call(begin)
+        return (self.world.now - began_ns) / MS
+
+
+def overwrite(call):
+    return call.put(KEY, b"v", overwrite=True)
+
+
+def append(call):
+    return call.update(KEY, lambda old: (old or b"") + b"x")
+
+
+def test_reach_tells_whom_a_node_hears():
+    stage = Stage()
+    one, two, three = stage.hosts
+
+    def reached():
+        return [stage.ok(one, Op.REACH, name) for name in (None, one.name, two.name, three.name, "nobody")]
+
+    assert reached() == [True, True, True, True, False]
+    stage.part([two])
+    assert reached() == [True, True, False, True, False]
+    stage.part([three])
+    assert reached() == [False, True, False, False, False]
+
+
+@pytest.mark.parametrize("options", [{}, {"nodes": 6, "workers": 2}])
+def test_a_write_leaves_a_node_that_is_cut_off_although_it_serves_other_requests(options):
+    stage = Stage(**options)
+    home = stage.holders(KEY)[0]
+    is_reading = False
+
+    def read_locally():
+        while is_reading:
+            yield from stage.user.calling(lambda call: call.ring(KEY, at=home.address))
+            yield Sleep(5 * MS)
+
+    for _ in range(2):
+        stage.user.call(overwrite)
+        hedges = stage.user.core.hedging.hedges
+        is_reading = True
+        stage.user.spawn(read_locally())
+        recover = stage.strike(CUT_FROM_PEERS, KEY)
+        assert stage.took_ms(overwrite) < 300
+        assert stage.user.core.hedging.hedges == hedges + 1
+        is_reading = False
+        recover()
+        stage.user.call(overwrite)
+        stage.wait(0.1)
+        assert not stage.user.core.is_silent(home.address)
+
+
+@pytest.mark.parametrize("paused", [slice(1, 2), slice(1, 3)], ids=["one peer", "both peers"])
+def test_a_node_whose_peers_pause_is_not_cut_off(paused):
+    stage = Stage()
+    hedges = stage.user.core.hedging.hedges
+    for pause_ms in range(60, 300, 13):
+        for host in stage.holders(KEY)[paused]:
+            host.running.pause()
+            stage.world.after(pause_ms * MS, host.running.resume)
+        assert stage.took_ms(lambda call: call.put(KEY, b"v", overwrite=True, w=3)) >= pause_ms
+        stage.wait(0.5)
+    assert stage.user.core.hedging.hedges == hedges
+
+
+@pytest.mark.parametrize("trip_ms", [200, 500])
+def test_a_node_whose_peers_are_distant_is_not_cut_off(trip_ms):
+    stage = Stage()
+    names = {host.name for host in stage.hosts}
+    stage.sim.network.distance_ns = lambda one, other: trip_ms * MS // 2 * ({one, other} <= names)
+    stage.wait(5)
+    hedges = stage.user.core.hedging.hedges
+    for _ in range(5):
+        assert stage.took_ms(overwrite) >= trip_ms
+    assert stage.user.core.hedging.hedges == hedges
+
+
+def test_updates_are_relayed_to_a_home_that_only_their_client_cannot_reach():
+    stage = Stage()
+    rival = stage.program()
+    rival.place = "elsewhere"
+    rival.core.disconnect("it has moved")
+    for _ in range(2):
+        stage.user.call(append)
+        recover = stage.strike(CUT_FROM_CLIENTS, KEY)
+        stage.world.after(30 * MS, rival.spawn, rival.calling(append))
+        assert max(stage.took_ms(append) for _ in range(3)) < 150
+        recover()
+    assert stage.user.call(lambda call: call.get(KEY, r=3)).values == [b"x" * 10]
+
+
+def test_an_update_is_not_hedged_for_a_pause_of_its_home():
+    stage = Stage()
+    home = stage.holders(KEY)[0].running
+    hedges = stage.user.core.hedging.hedges
+    for pause_ms in range(70, 230, 19):
+
+        def pause(_old, pause_ms=pause_ms):
+            home.pause()
+            stage.world.after(pause_ms * MS, home.resume)
+            return b"v"
+
+        assert stage.took_ms(lambda call, pause=pause: call.update(KEY, pause)) >= pause_ms
+        stage.wait(0.5)
+    assert stage.user.core.hedging.hedges == hedges
+
+
+def add(stage, series, amount, **options):
+    return stage.took_ms(lambda call: calls.add(call, series, amount, options))
+
+
+def delete(stage, name):
+    stage.user.call(lambda call: call.delete_page(Items(name, atomic=False), None))
+
+
+@pytest.mark.parametrize("fault", [FROZEN, CUT_FROM_PEERS, CUT_FROM_CLIENTS, KILLED])
+def test_the_first_increment_after_a_delete_counts_once(fault):
+    stage = Stage()
+    series = Series(KEY, tuning=LASTING)
+    for _ in range(2):
+        add(stage, series, 1000)
+        add(stage, series, 100)
+        delete(stage, KEY)
+        recover = stage.strike(fault, series.items.head)
+        assert add(stage, series, 1) < 300
+        recover()
+        assert stage.user.call(lambda call: calls.read(call, series, {"r": 3})).value() == 1
+
+
+def test_a_lane_does_not_restart_if_the_read_may_have_missed_its_last_put():
+    stage = Stage()
+    series = Series(KEY, tuning=LASTING)
+    add(stage, series, 1000, w=1)
+    delete(stage, KEY)
+    stage.strike(FROZEN, series.items.head)
+    with pytest.raises(WriteUncertainError):
+        add(stage, series, 1, w=1)
+
+
+@pytest.mark.parametrize("fault", [FROZEN, CUT_FROM_PEERS])
+@pytest.mark.parametrize("existing", [False])
+def test_the_feed_passes_a_faulty_machine(fault, existing):
+    stage = Stage(**FeedCluster.OPTIONS | {"nodes": 3})
+    keys = set(stage.fill(8, prefix=KEY))
+    for _ in range(2):
+        recover = stage.strike(fault, KEY)
+        consumer = Consumer(KEY, None, existing=existing, timeout=None, follow=False)
+        began_ns = stage.world.now
+        seen = set()
+        while not (page := stage.user.call(consumer.page)).caught_up:
+            seen.update(change.key for change in page.changes)
+        assert seen | {change.key for change in page.changes} == (keys if existing else set())
+        assert stage.world.now - began_ns < 0.3 * SECOND
+        recover()
+        stage.user.call(overwrite)
+        keys.add(KEY)
