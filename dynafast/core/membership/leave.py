@@ -19,8 +19,8 @@ from dynafast.core.background.responses import Responses
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.sources import best_first
 from dynafast.core.cluster.state import ClusterState
-from dynafast.errors import DynafastError
-from dynafast.protocol import Status, messages
+from dynafast.errors import DynafastError, RequestError
+from dynafast.protocol import Status, is_uint, messages
 from dynafast.protocol.limits import TIMEOUT_DEFAULT_MS
 from dynafast.storage.interface import Batch
 
@@ -86,6 +86,10 @@ class Leave(BackgroundTask):
     def _failed(self, error: DynafastError | None) -> None:
         if error is not None:
             self.runner.trace("leave.waits", error=str(error))
+
+        # While the target of a hint is down, no GC brings this node to the epoch of the heir.
+        if isinstance(error, RequestError) and error.code == "stale-round" and is_uint(error.details.get("round")):
+            self.cluster.follow_epoch(error.details["round"])
 
     def _hand_on(self) -> Conversation:
         """Hand each hint whose target cannot be reached to another node. `HintedHandoff` delivers the other hints."""
