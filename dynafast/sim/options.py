@@ -64,6 +64,7 @@ class Options:
     client_distance_ms: int = 0  # how long bytes take between every other program and any node
     single_faults: tuple[str, ...] = ()  # these strike once, besides those in `weights`
     aims: tuple[str, ...] = ()  # the steps of protocols just after which faults strike
+    small_limits: tuple[str, ...] = ()  # the groups of limits on messages and pages that are shrunk
     least_faulty_s: int = 0  # for how long faults strike, even if the clients are done sooner
     repairs: bool = True  # whether anti-entropy and read repair run while faults strike
     only_busy: bool = False  # whether overload is the only fault, and the clients' timeouts and quorums allow for it
@@ -124,5 +125,6 @@ class Options:
         habits = shown.pop("habits")
         weights = shown.pop("weights")
         shown["aims"] = ",".join(self.aims) or "none"
+        shown["small_limits"] = ",".join(self.small_limits) or "none"
         lines = [f"{name}={value}" for name, value in {**shown, **habits}.items()]
         return [*lines, "faults=" + (",".join(f"{name}:{weight}" for name, weight in weights.items()) or "none")]

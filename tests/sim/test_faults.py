@@ -23,8 +23,8 @@ KEY = b"key"
 
 
 def of_profile(options):
-    """Return the faults of a run, without the one that a feature adds."""
-    return {name: weight for name, weight in options.weights.items() if name != "hiccup"}
+    """Return the faults of a run, without those that are added to any profile."""
+    return {name: weight for name, weight in options.weights.items() if name not in ("hiccup", "hoard")}
 
 
 class Client:

@@ -361,7 +361,7 @@ def for_overdue_response(sim: SimulatedCluster, end: End, asked_ns: int) -> Excu
     process, network = end.far.owner, sim.network
     if not isinstance(process, Process) or not process.alive or process.paused or process.disturbed_ns >= asked_ns:
         return Excuse.STALLED_RESPONSE
-    if network.lag_ns or sim.slowed_ns >= asked_ns or network.troubled_since(end, asked_ns):
+    if process.lacks_memory or network.lag_ns or sim.slowed_ns >= asked_ns or network.troubled_since(end, asked_ns):
         return Excuse.STALLED_RESPONSE
     return None
 

@@ -1,12 +1,27 @@
-"""Checks that nodes understand every request, since only shipped clients and other nodes send any."""
+"""Checks that nodes understand every message, since only shipped clients and other nodes send any."""
 
+from contextlib import AbstractContextManager
 from typing import Any
 
+from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op
+from dynafast.sim.bugs.patches import Function, applied, around
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.traffic import Served
 
 MISUNDERSTOOD = frozenset({"bad-request", "unknown-op"})
+TRIED_TYPE = "malformed item:"  # begins the error with which `fits` finds out that an item has another type
+
+
+def nothing_malformed() -> AbstractContextManager[object]:
+    """Fail as soon as a node or a client finds a message malformed. It would ask again, or take a slower way."""
+
+    def create(initialize: Function, error: PeerProtocolError, message: str) -> None:
+        if not message.startswith(TRIED_TYPE):
+            raise ViolationError("messages-are-valid", message)
+        initialize(error, message)
+
+    return applied(around(PeerProtocolError, "__init__", create))
 
 
 class ProtocolWatch:

@@ -1,15 +1,16 @@
-"""Lets the seed choose a last event for a cluster that has converged: a split, a freeze, or a machine that joins.
+"""Lets the seed choose a last event for a cluster that has converged: a split, a freeze, a failure or a join.
 
 No other check of a run can follow these.
 """
 
 from collections.abc import Callable
 
-from dynafast.sim.checks import freezes, moving_seats, waiting
+from dynafast.sim.checks import fallbacks, freezes, moving_seats, waiting
 from dynafast.sim.machines.cluster import SimulatedCluster
 
 SPLIT_SHARE = 0.25  # of the runs with faults
 FREEZE_SHARE = 0.3
+FAILURE_SHARE = 0.4
 JOIN_SHARE = 0.05  # every cluster with fewer machines than N gets one more
 
 
@@ -33,3 +34,5 @@ def check_drawn_event(sim: SimulatedCluster, unrest: Callable[[], str | None]) -
             freezes.check_one_frozen(sim, rng, is_brief=rng.random() < 0.5)
         else:
             freezes.check_most_frozen(sim, rng)
+    elif choice < SPLIT_SHARE + FREEZE_SHARE + FAILURE_SHARE:
+        fallbacks.check_fallbacks(sim, rng)

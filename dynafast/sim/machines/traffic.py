@@ -15,6 +15,7 @@ from dynafast.sim.machines.network import REDIS_CLIENTS
 
 _OPS = {op.value: op for op in Op if op.roles}  # the requests
 _RESPONSES = {op: (Op[op.response], Op.ERROR) for op in _OPS.values()}
+MALFORMED = b"malformed response"  # begins the error with which a node closes a link
 LENGTH_BYTES = 4  # with which a frame begins
 
 
@@ -92,6 +93,8 @@ class Traffic:
     def leaving(self, end: End, data: bytes) -> None:
         """See `Tap`. Raises ViolationError."""
         if not _is_accepted(end):
+            if MALFORMED in data:
+                raise ViolationError("messages-are-valid", f"{end.owner.place} closes a link: {data!r:.300}")
             return
         for message in self._readers[end.number].feed(data):
             if message[1]:  # a HELLO and the notice of a shutdown have the id 0
