@@ -5,6 +5,9 @@ covers all lower counters of an actor. So a request that was delayed, for howeve
 writer, at any replica and in any order. For the same purpose, an atomic key lists the actor and the counter among its
 last changes.
 
+A request with a condition replaces nothing that a user has written. It *keeps* a key that is not missing. A write that
+its read has not seen stays as a sibling, or wins if it is an overwrite or a delete: see `stamp_of`.
+
 May not: keep state, or ask another node.
 """
 
@@ -16,12 +19,13 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.values import END_MAX
 from dynafast._ext.states import StatePage
 from dynafast.errors import BadRequestError
-from dynafast.protocol import APPENDS, ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE
-from dynafast.protocol.limits import APPLY_AGE_MAX_MS, APPLY_NUMBER_MAX, PAGE_MAX_COUNT
+from dynafast.protocol import APPENDS, ATOMIC_PREFIX, IF_NO_VALUE, IS_COLLECTION, KEEPS_VALUE
+from dynafast.protocol.limits import APPLY_AGE_MAX_MS, APPLY_NUMBER_MAX, PAGE_MAX_COUNT, STAMP_AGE_MAX_MS
 from dynafast.protocol.messages import Row, Writer
 
 AGE_MAX = from_ms(APPLY_AGE_MAX_MS)
 ATOMIC_EXPIRY_MAX = from_ms(END_MAX)  # Redis commands can set an expiry as late as this
+KEPT = "kept"  # the result in LOAD for a key that does not meet the condition
 
 
 def check_states(rows: list[Row]) -> None:
@@ -51,9 +55,36 @@ def page_of(data: bytes) -> StatePage:
     return page
 
 
-def has_arrived(writer: Writer, record: Record) -> bool:
-    """Whether an ordinary record has seen the request, or a later one of its writer."""
-    return any(actor == writer.actor and counter >= writer.counter for actor, counter, _ in record.context)
+def has_arrived(writer: Writer, record: Record, flags: int) -> bool:
+    """Whether an ordinary record has seen the request, or a later one of its writer. *flags*: those of the state.
+
+    With a condition, an earlier attempt counts too. A user may have changed its value, so it must not be replaced.
+    """
+    least = 1 if writer.condition and flags != APPENDS else writer.counter
+    return any(actor == writer.actor and counter >= least for actor, counter, _ in record.context)
+
+
+def keeps_record(writer: Writer, record: Record) -> bool:
+    """Whether the condition protects an ordinary key: it has another writer's tombstone, or value that is live."""
+    versions = zip(record.versions, record.expiries, strict=True)
+    others = (expiry for version, expiry in versions if version[0] != writer.actor)
+    return writer.condition is not None and any(not 0 < expiry <= writer.time for expiry in others)
+
+
+def keeps_register(writer: Writer, row: Row, register: Register) -> bool:
+    """Whether the condition protects an atomic key. One that has a version but no value was deleted, or has expired."""
+    if writer.condition is None or row.flags == KEEPS_VALUE:
+        return False
+    return register.value is not None if writer.condition == IF_NO_VALUE else register.version != 0
+
+
+def stamp_of(writer: Writer) -> int:
+    """Return the least rank of the new versions.
+
+    An overwrite or a delete that reaches the replicas after the read may have been sent before this request. With a
+    condition it must win all the same, so the versions rank below the oldest stamp that a node would still accept.
+    """
+    return max(1, writer.time - from_ms(STAMP_AGE_MAX_MS)) if writer.condition else writer.time
 
 
 def new_record(writer: Writer, row: Row, seen: Record, marks: tuple[int, ...]) -> Record:

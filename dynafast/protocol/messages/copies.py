@@ -19,12 +19,15 @@ class Writer(NamedTuple):
         mirror: the term and the generation of a mirror; None for any other client.
         actor, counter: the dot of the first version of each key. Further versions count up.
         time: the timestamp of the first version of each key, likewise.
+        condition: `IF_MISSING` writes only keys that have neither a value nor a tombstone. With `IF_NO_VALUE`, an
+            atomic key may have been deleted. None writes all keys.
     """
 
     mirror: tuple[ApplyNumber, ApplyNumber] | None
     actor: Positive
     counter: Annotated[int, Meta(ge=1, le=limits.APPLY_NUMBER_MAX)]
     time: ApplyNumber
+    condition: Literal["missing", "no-value"] | None = None
 
 
 class Row(NamedTuple):
@@ -52,7 +55,7 @@ class Row(NamedTuple):
 
 
 class Apply(Request[Map]):
-    """Gives keys these states. The `Writer` may be followed by True, if the cluster was pristine when it began."""
+    """Gives keys these states. True in the place of the condition says that the writer's cluster was pristine."""
 
     writer: list[object]
     states: Annotated[list[Row], Meta(max_length=limits.APPLY_MAX_COUNT)]

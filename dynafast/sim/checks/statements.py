@@ -17,6 +17,7 @@ from dynafast._ext.codec import dumps, loads
 from dynafast._ext.data.atomic import is_atomic_key, register_of
 from dynafast._ext.data.gc import HOLDS_NOTHING, HOLDS_SAME
 from dynafast._ext.data.record import Record
+from dynafast.core.copies.apply_state import KEPT
 from dynafast.core.repair.offers import Verdict
 from dynafast.core.requests.rights import hidden_prefix, listed_prefixes
 from dynafast.protocol import Op
@@ -262,11 +263,13 @@ def _expect_unhinted(request: Served, key: bytes, digest: int) -> None:
         _fail(request, key, "that it keeps no hint")
 
 
-def _expect_outline(request: Served, key: bytes, said: int | bytes | None) -> None:
+def _expect_outline(request: Served, key: bytes, said: int | bytes | str | None) -> None:
     """Check the version of an atomic key, or the context of a record whose values may be left out."""
     held = resting(request.host, key, request.arrived_ns)
     if said is None:
         _expect_record(request, key, None)
+    elif held is not None and said == KEPT and not held.versions:
+        _fail(request, key, "that it has a value or a tombstone")
     elif held is not None and isinstance(said, int) and register_of(held).version != said:
         _fail(request, key, "that it has another version")
     elif held is not None and isinstance(said, bytes) and Record.decode(said).context != held.context:
