@@ -89,6 +89,8 @@ def costs(source: Cluster, keys: int, directory: Path) -> list[list[object]]:
     with _cluster() as target:
         measure("restore", [target], directory / "backups", "--at", target.addresses[0])
     with _cluster() as target:
+        measure("import", [target], directory / "all.dyn", "--at", target.addresses[0])
+    with _cluster() as target:
         measure("mirror", [source, target], *at, "--to", target.addresses[0], "--once")
     source.nodes[-1].kill()
     used, begun = cpu_s(_pids(source)), time.monotonic()
