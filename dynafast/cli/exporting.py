@@ -94,7 +94,8 @@ def export(
 
     with open_client(at, timeout) as client, reporting() as report, rare_collections():
         meter = Meter("export", report, rate=rate)
-        job = exporting.export(file, start, meter, lines=kind == "jsonl", skipped=skipped if skip_unreadable else None)
+        on_skipped = skipped if skip_unreadable else None
+        job = exporting.export(file, start, meter, lines=kind == "jsonl", timeout_s=timeout, skipped=on_skipped)
         try:
             count, gaps = run(job, source=client)
         except UnavailableError:

@@ -8,7 +8,7 @@ import click
 from dynafast import DynafastError
 from dynafast.cli.collector import rare_collections
 from dynafast.cli.options import open_client
-from dynafast.cli.output import JSON, count_text, print_json, print_text, warn
+from dynafast.cli.output import JSON, count_text, print_json, print_text
 from dynafast.cli.progress import reporting
 from dynafast.copies.driver import run
 from dynafast.copies.formats.doubts import Doubts
@@ -16,7 +16,6 @@ from dynafast.copies.pipeline import Meter
 from dynafast.copies.redis.importing import RedisImport
 from dynafast.copies.redis.source import RedisSource
 from dynafast.copies.redis.values import Skipped
-from dynafast.copies.sink import FAILURES_MAX
 
 SHOWN_SIZE = 200  # bytes of a key that a line of text shows
 _REMARKS = {
@@ -54,8 +53,6 @@ def import_redis(
         else:
             run(task.run(timeout, doubts, as_new=as_new), target=stack.enter_context(open_client(at, timeout)))
     counts, failure = task.counts, task.failure
-    if counts["failed"] >= FAILURES_MAX:
-        warn(f"giving up after {FAILURES_MAX} failed writes: fix their cause, and run the import again")
     if failure is None and counts["skipped"] and not dry_run:
         failure = DynafastError(f"{count_text(counts['skipped'], 'key')} could not be copied: see the list")
     if as_json:

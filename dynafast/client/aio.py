@@ -377,6 +377,7 @@ class AsyncClient(AsyncLifecycle):
         The versions become new writes. Their values expire when they would have expired there. Yield each key with what
         became of it: ``"written"``, ``"left"`` or ``"deleted"``. A key is left alone if its versions have expired, or
         if the cluster has it or still has its tombstone. A deleted key comes back once that has been collected.
+        Like `apply_states`, this needs a majority of each key's replicas.
 
         Args:
             items: keys with their versions, the oldest first.
@@ -385,7 +386,7 @@ class AsyncClient(AsyncLifecycle):
             replace: write all of them, in place of what the cluster has.
 
         Raises:
-            BulkError: some keys have failed. All others have been yielded.
+            BulkError: some batches of keys have failed. All others have been yielded.
         """
         pairs = ((as_bytes(key, "a key"), versions) for key, versions in each_pair(items))
         with Tally(batches(pairs, lambda item: [version.value for version in item[1]]), writes=True) as tally:

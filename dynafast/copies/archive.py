@@ -1,126 +1,96 @@
-"""The file that ``dynafast export`` writes: all records of a cluster, in blocks that can each be checked.
+"""Reads the file that ``dynafast export`` writes, which is a full backup that can be continued and salvaged.
 
-Layout: `MAGIC`, then `blocks` with a CBOR item each. The first item is a map with the `Header`. All others are
-``[rows, cursor]``; a row is ``[key, [[actor, counter, time, write id, value, end], ...], context]``. An atomic key has
-no context, and has its fencing token in that place, if any. Only with a token can a row lack versions.
-The block whose cursor is null is the last one.
+It has the pages and the summary of a backup (`backups.files`) behind `MAGIC`. In addition, a preliminary summary
+stands at the beginning and behind each page, with the cursor from which an interrupted export continues. A reader that
+meets a corrupt block looks for the next `MARK`, and so loses only what is corrupt.
 
-A cursor says where a scan continues. So an interrupted export is resumed behind its last whole block. A reader
-that meets a corrupt block looks for the next `MARK`, and so loses only what is corrupt.
+Format 1, which releases before 0.7.0 wrote, begins with a map of ``cluster``, ``prefix`` and ``time_ms``. Its other
+blocks are ``[rows, cursor]``, and the last cursor is null. A row is ``[key, versions, context or fencing token]``.
 
-Does: write and read such files. May not: ask a node.
+May not: ask a node, or trust a file.
 """
 
-import re
-from collections.abc import Iterator, Sequence
-from typing import Any, BinaryIO, NamedTuple
+from collections.abc import Iterator
+from typing import Any, BinaryIO
 
+from dynafast._ext.states import StatePage
+from dynafast.client.calls.restore import exported_state
 from dynafast.client.results import Version
-from dynafast.copies.blocks import MARK, read_block, write_block
-from dynafast.copies.states import State, exported_state
+from dynafast.copies.backups.files import OFFSET, Summary, summary_in
+from dynafast.copies.blocks import MARK, read_block
 from dynafast.errors import ExportFileError
-from dynafast.protocol import ATOMIC_PREFIX, is_uint
 
-MAGIC = b"dynafast export 1\n"
+FAMILY = b"dynafast export "
+MAGIC = FAMILY + b"2\n"
 SEARCH_SIZE = 1 << 20
-# Once an export has skipped unreadable keys, this takes the place of each cursor but the last. An export that is
-# incomplete for another reason has it in one empty block.
-AFTER_A_GAP = b"gap"
 GAPS_TEXT = "the export was incomplete when it was written, as its command has reported: export again"
-_is_hex = re.compile("([0-9a-f]{2})+").fullmatch
-
-
-class Header(NamedTuple):
-    """Where an export comes from.
-
-    Attributes:
-        cluster: the id of the cluster, in hex.
-        prefix: all keys begin with it.
-        time_ms: when the export began, in Unix milliseconds.
-    """
-
-    cluster: str
-    prefix: bytes
-    time_ms: int
-
-
-class Row(NamedTuple):
-    """One key with its versions, the oldest first, the context that they had, and its fencing token."""
-
-    key: bytes
-    versions: tuple[Version, ...]
-    context: bytes | None
-    fence: int = 0
-
-    def state(self) -> State:
-        """Return the key's state."""
-        return exported_state(self.key, self.versions)._replace(fence=self.fence)
-
-
-class ArchiveWriter:
-    """Writes an export to *file*, which must be open for writing in binary mode."""
-
-    def __init__(self, file: BinaryIO) -> None:
-        self._file = file
-
-    def begin(self, header: Header) -> None:
-        """Write the beginning of a new file."""
-        self._file.write(MAGIC)
-        write_block(self._file, header._asdict())
-
-    def write(self, page: Sequence[Row], cursor: bytes | None) -> None:
-        """Write one page of a scan, and the cursor behind it. Flush it, so that an interruption loses nothing."""
-        rows = [[row.key, row.versions, row.fence or row.context] for row in page]
-        write_block(self._file, [rows, cursor])
-        self._file.flush()
+_MAGIC_1 = FAMILY + b"1\n"
+_GAP_1 = b"gap"  # the cursor by which format 1 says that it is incomplete
 
 
 class ArchiveReader:
     """Reads an export from *file*, which must be open for reading in binary mode and allow to seek.
 
     Attributes:
-        header: where the export comes from; None if the beginning is corrupt.
-        cursor: the cursor behind the last block that was read; None before the first, and after the last one.
-        complete: whether the last block was read.
+        header: the first summary, which says where the export comes from; None if the beginning is corrupt.
+        summary: the last one that was read; None in format 1.
+        complete: whether the end was read.
         corrupt: how many corrupt places between whole blocks were skipped.
         has_gaps: whether the blocks read so far say that the export may lack keys or writes.
 
     Raises:
-        ExportFileError: the file is no export.
+        ExportFileError: the file is no export, or has a later format.
     """
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
-        self.cursor: bytes | None = None
         self.complete = False
         self.corrupt = 0
         self.has_gaps = False
-        if file.read(len(MAGIC)) != MAGIC:
-            raise ExportFileError("the file is not a dynafast export")
-        self.header: Header | None = None
-        match read_block(file):
-            case {"cluster": str(id), "prefix": bytes(prefix), "time_ms": int(time_ms)} if _is_hex(id):
-                self.header = Header(id, prefix, time_ms)
-            case _:
-                file.seek(len(MAGIC))  # `pages` skips what is corrupt
+        if (magic := file.read(len(MAGIC))) not in (MAGIC, _MAGIC_1):
+            cause = "needs a later release of dynafast" if magic.startswith(FAMILY) else "is not a dynafast export"
+            raise ExportFileError(f"the file {cause}")
+        block = read_block(file)
+        if magic == _MAGIC_1 and isinstance(block, dict):
+            block |= {"number": 0, "id": b"", "keys": 0, "deletions": 0}
+        self.header = summary_in(block)
+        self.summary = self.header if magic == MAGIC else None
+        if self.header is None:
+            file.seek(len(MAGIC))  # `pages` skips what is corrupt
 
-    def pages(self) -> Iterator[list[Row]]:
-        """Yield the rows of each block that is whole, and skip the others."""
-        skipped = False
+    def pages(self) -> Iterator[StatePage]:
+        """Yield the states of each block that is whole, and skip the others. A summary yields an empty page."""
+        is_skipping = False
+        count = 0
         while not self.complete:
             start = self._file.tell()
-            item = _page(read_block(self._file))
-            if item is None:
-                if not self._find_mark(start):
-                    return
-                skipped = True
-                continue
-            self.corrupt += skipped
-            skipped = False
-            rows, self.cursor = item
-            self.complete = self.cursor is None
-            self.has_gaps |= self.cursor == AFTER_A_GAP
-            yield rows
+            if (page := self._take(read_block(self._file))) is not None:
+                self.corrupt += is_skipping
+                count += len(page)
+                yield page
+            elif not self._find_mark(start):
+                return
+            is_skipping = page is None
+
+        # Whole blocks may have been cut out.
+        if self.summary is not None and count != self.summary.keys + self.summary.deletions:
+            self.corrupt = max(1, self.corrupt)
+
+    def _take(self, block: Any) -> StatePage | None:
+        """Note what a block says of the export, and return its states; None if it is malformed."""
+        match summary_in(block) or block:
+            case StatePage() as page:
+                return page
+            case Summary() as summary if not summary.number or len(self._file.read(OFFSET.size)) == OFFSET.size:
+                self.summary = summary
+                self.complete = summary.number > 0
+                self.has_gaps |= summary.pending_hints
+                return StatePage()
+            case [[*rows], None | bytes() as cursor] if (states := _page_of_rows(rows)) is not None:
+                self.complete = cursor is None
+                self.has_gaps |= cursor == _GAP_1
+                return states
+        return None
 
     def _find_mark(self, start: int) -> bool:
         """Go to the next `MARK` behind the corrupt place at *start*; return False if the file has none."""
@@ -136,25 +106,13 @@ class ArchiveReader:
         return False
 
 
-def _page(item: object) -> tuple[list[Row], bytes | None] | None:
-    """Return the rows and the cursor in a block's item; None if it is malformed."""
-    match item:
-        case [[*rows], None | bytes() as cursor]:
-            try:
-                return list(map(_row, rows)), cursor
-            except TypeError, ValueError:
-                pass
-    return None
-
-
-def _row(fields: Any) -> Row:
-    key, listed, extra = fields
-    versions = tuple([Version(*version) for version in listed])
-    is_valid = type(key) is bytes and key and (extra is None or type(extra) is bytes or is_uint(extra))
-    if not (versions or (is_valid and is_uint(extra) and key.startswith(ATOMIC_PREFIX))):
-        raise ValueError("the row has neither a value nor a fencing token")
-    if not is_valid or not all(
-        type(one.value) is type(one.write_id) is bytes and is_uint(one.time) and is_uint(one.end) for one in versions
-    ):
-        raise ValueError("the row is malformed")
-    return Row(key, versions, None, extra) if type(extra) is int else Row(key, versions, extra)
+def _page_of_rows(rows: list[Any]) -> StatePage | None:
+    """Return the states in a block of format 1; None if it is malformed. Only with a fence can a row lack versions."""
+    try:
+        states = [
+            exported_state(key, [Version(*version) for version in versions], extra if type(extra) is int else 0)
+            for key, versions, extra in rows
+        ]
+        return StatePage.of(states).current(0) if all(state.versions or state.fence for state in states) else None
+    except AttributeError, OverflowError, TypeError, ValueError:
+        return None

@@ -15,7 +15,7 @@ from dynafast.copies.pipeline import retried
 from dynafast.copies.sources import present_states
 from dynafast.protocol.limits import TTL_MAX_MS
 
-# An import sends an expiry as a TTL, so two imports of one value give it slightly different ones.
+# Redis tells an expiry as a TTL, so two imports of one value give it slightly different ones.
 EXPIRY_TOLERANCE_MS = 5000
 
 
@@ -30,17 +30,17 @@ def unexpired(state: HasState, now: int) -> list[Version]:
     return [version for version in state.versions if not version.end or to_ms(version.end - now) > 0]
 
 
-def is_same(live: HasState, saved: HasState, now: int, *, has_ttl: bool = False) -> bool:
+def is_same(live: HasState, saved: HasState, now: int, default_expiry: int) -> bool:
     """Whether two states have the same values, with about the same expiries.
 
-    *has_ttl* says that the saved values without an expiry get a TTL when they are written. Then any expiry matches.
+    A saved value with the *default_expiry* has got that from the import's TTL, so any expiry matches it.
     """
     ours = _expiries(live, now)
     theirs = _expiries(saved, now)
     if ours.keys() != theirs.keys() or live.collection != saved.collection:
         return False
     return all(
-        ours[value] if has_ttl and not expiry else _is_close(ours[value], expiry, now)
+        ours[value] if 0 < expiry == default_expiry else _is_close(ours[value], expiry, now)
         for value, expiry in theirs.items()
     )
 

@@ -24,10 +24,10 @@ from dynafast.client.feed.requests import losses_in
 from dynafast.client.feed.scan import Absent
 from dynafast.copies import lag
 from dynafast.copies.handoff import await_handoff
-from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, sleep, target_core
+from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, target_core
 from dynafast.copies.lanes import write_with_bases
 from dynafast.copies.listing import Listing, part_before, sweep
-from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, Retries, copy
+from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, Retries, copy, persist
 from dynafast.copies.sink import paced
 from dynafast.copies.sources import read_states
 from dynafast.errors import (
@@ -397,7 +397,7 @@ class Mirror:
             yield from self._checkpoint()
         if page:
             yield from self._of_target(
-                partial(Call.apply_pages, pages=[page], timeout=self._timeout_s, writer=self._writer)
+                partial(Call.apply_page, page=page, timeout=self._timeout_s, writer=self._writer)
             )
             self.count += len(page)
 
@@ -487,24 +487,24 @@ class Mirror:
 
     def _retried[T](self, side: str, attempt: Callable[[], Job[T]]) -> Job[T]:
         """Repeat a call while its error may pass."""
-        began_at, pauses, told = (yield from now()), iter(RETRY), ""
-        while True:
-            try:
-                result = yield from attempt()
-            except DynafastError as error:
-                pause_s, is_patient = next(pauses), self._writer is not None and not self._once
-                is_overdue = not is_patient and (yield from now()) + pause_s >= began_at + self._timeout_s
-                if isinstance(error, PeerProtocolError) or is_final(error) or is_overdue:
-                    if not isinstance(error, FeedGapError | BadCursorError | RefusedError):
-                        error.args = (f"the {side}: {error}",)
-                    raise
-                if told != (told := str(error)):
-                    self._notify(f"waiting for the {side}: {error}")
-            else:
-                if told:
-                    self._notify(f"the {side} responds again")
-                return result
-            yield from sleep(pause_s)
+        reported = ""
+
+        def is_last(error: DynafastError, elapsed_s: float) -> bool:
+            nonlocal reported
+            is_overdue = (self._writer is None or self._once) and elapsed_s >= self._timeout_s
+            if isinstance(error, PeerProtocolError) or is_final(error) or is_overdue:
+                if not isinstance(error, FeedGapError | BadCursorError | RefusedError):
+                    error.args = (f"the {side}: {error}",)
+                return True
+            if str(error) != reported:
+                reported = str(error)
+                self._notify(f"waiting for the {side}: {error}")
+            return False
+
+        result = yield from persist(attempt, is_last, RETRY)
+        if reported:
+            self._notify(f"the {side} responds again")
+        return result
 
 
 _REPLACE = (

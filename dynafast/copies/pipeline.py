@@ -13,7 +13,7 @@ from dynafast.client.calls import batches
 from dynafast.client.calls.apply import State
 from dynafast.client.feed.consumer import obstacle_of
 from dynafast.copies.jobs import Job, Task, first_of, now, sleep, spawn
-from dynafast.errors import NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError
+from dynafast.errors import DynafastError, NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError
 from dynafast.protocol.backoff import Backoff
 
 ATTEMPTS_COUNT = 3  # at one obstacle
@@ -146,14 +146,26 @@ class Retries:
     def run[T](self, attempt: Callable[[], Job[T]]) -> Job[T]:
         """Run a job, and again after each transient error until the copy gives up."""
         call = object()
-        pauses = iter(RETRY)
-        while True:
-            try:
-                return (yield from attempt())
-            except TRANSIENT as error:
-                if self.gives_up(call) or self.gives_up(obstacle_of(error)):
-                    raise
-            yield from sleep(next(pauses))
+
+        def is_last(error: DynafastError, _elapsed_s: float) -> bool:
+            return not isinstance(error, TRANSIENT) or self.gives_up(call) or self.gives_up(obstacle_of(error))
+
+        return persist(attempt, is_last)
+
+
+def persist[T](
+    attempt: Callable[[], Job[T]], is_last: Callable[[DynafastError, float], bool], backoff: Backoff[float] = RETRY
+) -> Job[T]:
+    """Run a job, and again after each error. *is_last* is given that and the seconds so far, and may end this."""
+    began_at = yield from now()
+    pauses = iter(backoff)
+    while True:
+        try:
+            return (yield from attempt())
+        except DynafastError as error:
+            if is_last(error, (yield from now()) - began_at):
+                raise
+        yield from sleep(next(pauses))
 
 
 def retried[T](attempt: Callable[[], Job[T]]) -> Job[T]:
@@ -163,15 +175,7 @@ def retried[T](attempt: Callable[[], Job[T]]) -> Job[T]:
 
 def awaited[T](attempt: Callable[[], Job[T]], timeout_s: float) -> Job[T]:
     """Run a job again after each transient error, until it has failed for *timeout_s*. The feed waits like that too."""
-    until = (yield from now()) + timeout_s
-    pauses = iter(RETRY)
-    while True:
-        try:
-            return (yield from attempt())
-        except TRANSIENT:
-            if (yield from now()) >= until:
-                raise
-        yield from sleep(next(pauses))
+    return persist(attempt, lambda error, elapsed_s: not isinstance(error, TRANSIENT) or elapsed_s >= timeout_s)
 
 
 def copy[C](

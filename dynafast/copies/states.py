@@ -1,24 +1,20 @@
 """The state of a key, which all sources yield and all sinks take, and what a copy keeps of it."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from dynafast._ext.keys import item_key, items_prefix, split_item
 from dynafast._ext.states import StatePage, merge_runs
-from dynafast.client.calls.apply import HasState, State
+from dynafast.client.calls.apply import State
 from dynafast.client.calls.items import JANITOR_ITEMS
-from dynafast.client.results import Version
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.steps import Address
 from dynafast.dynamodb.streams.redaction import without_records
-from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, database_prefix
+from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, database_prefix
 from dynafast.text.wording import key_text
 
 __all__ = [
     "ATOMIC_ITEMS",
     "State",
-    "exported_key",
-    "exported_state",
-    "redacted",
     "scope_text",
     "stored_key_text",
     "stored_prefixes",
@@ -28,20 +24,6 @@ __all__ = [
 ]
 
 ATOMIC_ITEMS = ATOMIC_PREFIX + items_prefix(b"")
-
-
-def exported_state(key: bytes, versions: Sequence[Version]) -> State:
-    """Return the state of a key that `Client.pages` has yielded."""
-    if not versions:
-        return State(key, ())
-    if key.startswith(COLLECTION_PREFIX):
-        return State(ATOMIC_PREFIX + key.removeprefix(COLLECTION_PREFIX), versions, versions[-1].time, collection=True)
-    return State(key, versions, versions[-1].time if key.startswith(ATOMIC_PREFIX) else 0)
-
-
-def exported_key(state: HasState) -> bytes:
-    """Return the name that a state has in an export, and by which `Client.restore_many` takes it."""
-    return COLLECTION_PREFIX + state.stored_key.removeprefix(ATOMIC_PREFIX) if state.collection else state.stored_key
 
 
 def table_row(key: bytes, value: bytes) -> tuple[Address, bytes] | None:
@@ -55,14 +37,6 @@ def table_of(address: Address) -> str | None:
     if address.key == layout.CATALOG_KEY:
         return address.name.decode(errors="replace")
     return shard.table if (shard := layout.shard_of(address.key)) else None
-
-
-def redacted(key: bytes, versions: Sequence[Version]) -> Sequence[Version] | None:
-    """Return the versions of a stored key without the records of DynamoDB Streams; None: it has nothing else."""
-    if not key.startswith(ATOMIC_PREFIX) or not versions or (names := split_item(key)) is None:
-        return versions
-    value = without_records(names[0], versions[-1].value)
-    return None if value is None else versions if value == versions[-1].value else [versions[-1]._replace(value=value)]
 
 
 def worth_saving(page: StatePage) -> Iterable[StatePage]:

@@ -5,6 +5,7 @@ from operator import truediv
 from pathlib import Path
 
 from dynafast.client.calls import Call
+from dynafast.copies.backups.saving import is_unfinished_standby
 from dynafast.copies.formats import s3
 from dynafast.copies.jobs import Job, of_target
 from dynafast.copies.operations import new_context, perform
@@ -24,7 +25,7 @@ def export_table(root: Path, name: str, meter: Meter) -> Job[tuple[int, int]]:
 
     Like all work on tables, this makes its calls of the target.
     """
-    if not ((yield from of_target(Call.status)).get("standby") or {}).get("complete", True):
+    if is_unfinished_standby((yield from of_target(Call.status))):
         raise ExportFileError("the cluster is a standby whose full copy is unfinished: wait, or export from its source")
     if (definition := (yield from live_definition(name))) is None:
         raise BadRequestError(f"there is no table {name!r}")

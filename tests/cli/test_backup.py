@@ -13,8 +13,8 @@ import pytest
 
 from dynafast import Client
 from dynafast.cli.main import Exit
-from dynafast.client.calls.restore import RestoreCalls
-from dynafast.copies.archive import ArchiveWriter
+from dynafast.client.calls.apply import ApplyCalls
+from dynafast.copies.backups.files import Writer
 from dynafast.copies.formats.lines import LineWriter
 from dynafast.testing import Cluster
 from tests.cli.conftest import Command
@@ -190,15 +190,14 @@ def test_the_format_can_be_named_whatever_the_file_is_called(
     assert list(tmp_path.iterdir()) == [file]
 
 
-@pytest.mark.parametrize("last", [False, True])
+@pytest.mark.parametrize("method", ["write", "finish"])
 def test_an_export_fails_if_any_page_cannot_be_written(
-    clusters: tuple[str, str], run: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, last: bool
+    clusters: tuple[str, str], run: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str
 ) -> None:
-    def write(_writer: ArchiveWriter, _page: object, cursor: bytes | None) -> None:
-        if (cursor is None) == last:
-            raise OSError("the disk is full")
+    def write(*_: object) -> None:
+        raise OSError("the disk is full")
 
-    monkeypatch.setattr(ArchiveWriter, "write", write)
+    monkeypatch.setattr(Writer, method, write)
     failed = run("export", str(tmp_path / "all"), "--json", "--at", clusters[0])
     assert failed.status != 0
     assert "the disk is full" in str(failed.object)
@@ -209,7 +208,7 @@ def test_json_lines_appear_only_once_they_are_complete(
 ) -> None:
     file, visible = tmp_path / "all.jsonl", []
 
-    def finish(_writer: LineWriter, **_: object) -> None:
+    def finish(*_: object) -> None:
         visible.append(file.exists())
         raise OSError("the disk is full")
 
@@ -337,6 +336,7 @@ def test_a_file_that_cannot_be_written_gets_a_clear_error(
         ("a.jsonl", "", [], Exit.REFUSED, "--accept empty"),
         ("a.jsonl", '{"key": "", "value": "b", "atomic": true}', [], Exit.REFUSED, "line 1: the key is empty"),
         ("a.jsonl", '{"key": "a", "value": "b", "atomic": true, "database": 99}', [], Exit.REFUSED, "from 0 to 15"),
+        ("a.jsonl", '{"key": "a", "value": "b", "atomic": true, "collection": true}', [], Exit.REFUSED, "is corrupt"),
         ("a.jsonl", '{"key": "a", "values": ["b"]}', [], Exit.REFUSED, "must be a list of objects"),
         ("a.jsonl", "{}\n[]\n", ["--key", "id"], Exit.REFUSED, "line 1"),
         ("a.jsonl", "x\n", [], Exit.REFUSED, "line 1"),
@@ -399,15 +399,15 @@ def test_the_last_of_several_lines_for_a_key_counts(clusters: tuple[str, str], r
 def test_batches_that_share_a_key_are_written_one_after_the_other(
     clusters: tuple[str, str], run: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    restore_many, events = RestoreCalls.restore_many, []
+    apply_page, events = ApplyCalls.apply_page, []
 
-    def watched(call: RestoreCalls, *given: Any, **options: Any) -> Any:
+    def watched(call: ApplyCalls, *given: Any, **options: Any) -> Any:
         events.append("begun")
-        outcomes = yield from restore_many(call, *given, **options)
+        outcomes = yield from apply_page(call, *given, **options)
         events.append("ended")
         return outcomes
 
-    monkeypatch.setattr(RestoreCalls, "restore_many", watched)
+    monkeypatch.setattr(ApplyCalls, "apply_page", watched)
     file = tmp_path / "rows.jsonl"
     file.write_text("".join(f'{{"key": "often", "value": "{number}"}}\n' for number in range(3000)))
     assert run("import", str(file), "--json", "--accept=duplicates", "--at", clusters[1]).object["written"] == 3000

@@ -158,7 +158,7 @@ def test_exports_are_private_and_keep_fencing_tokens(run, client, at, tmp_path):
         assert run("export", str(tmp_path / name), "--prefix", "fenced", *at).status == 0
         assert (tmp_path / name).stat().st_mode & 0o077 == 0
     with (tmp_path / "all.dyn").open("rb") as file:
-        assert [row.state().fence for page in ArchiveReader(file).pages() for row in page] == [7]
+        assert [fence for page in ArchiveReader(file).pages() for *_, fence, _ in page.rows()] == [7]
     assert json.loads((tmp_path / "all.jsonl").read_text())["fence"] == 7
 
 

@@ -101,14 +101,13 @@ def test_async_client_does_the_same(cluster: Cluster, backend: str) -> None:
     anyio.run(main, backend=backend)
 
 
-def test_an_import_that_was_interrupted_between_the_values_of_a_key_goes_on(cluster: Cluster) -> None:
+def test_restored_siblings_are_written_once(cluster: Cluster) -> None:
     with cluster.client() as client:
         for value in (b"1", b"2", b"3"):
             client.put(b"several", value)
         versions = client.get(b"several").versions
-        for part in (versions[:2], versions, versions):
-            outcomes = list(client.restore_many([(b"restored", part)]))
-        assert outcomes == [(b"restored", "left")]
+        for outcome in ("written", "left"):
+            assert list(client.restore_many([(b"restored", versions)])) == [(b"restored", outcome)]
         assert sorted(client.get(b"restored").values) == [b"1", b"2", b"3"]
         client.put(b"restored", b"merged", context=client.get(b"restored").context)
         assert list(client.restore_many([(b"restored", versions)])) == [(b"restored", "left")]

@@ -43,8 +43,6 @@ def test_every_default_is_sent_and_a_call_wins_over_its_view_and_a_view_over_its
         list(view.get_many(["k"], r=1, sloppy=False))
         client.get("k")
         assert sent(server) == [READS | {"r": 2, "sloppy": True}, READS | {"r": 1}, READS]
-        list(client.restore_many({"r": [Version(1, 1, 1, bytes(16), b"v")]}))
-        assert sent(server) == [{}]
 
 
 @pytest.mark.parametrize("bad", [{"r": 0}, {"dw": 99}, {"w": "all"}, {"sloppy": 0}], ids=str)
@@ -129,7 +127,7 @@ def test_atomic_keys_and_restores_are_offered_no_lower_quorum(survivor: Cluster)
                 call()
             assert str(pickle.loads(pickle.dumps(raised.value))) == str(raised.value)
         (error,) = failures_of(client.restore_many, {"k": [Version(1, 1, 1, bytes(16), b"v")]}, replace=True).values()
-        assert str(error) == "needed 2 replicas, reachable 1"
+        assert str(error) == "b'k' could not be written within 2 s: too few replicas responded"
 
 
 @pytest.mark.parametrize(

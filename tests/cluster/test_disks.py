@@ -131,9 +131,10 @@ def test_what_is_readable_of_a_last_copy_is_exported(tmp_path: Path, offset: int
             file.seek(offset)
             file.write(b"corrupt")
         cluster.nodes[0].start()
-        assert run(cluster, "export", tmp_path / "none.jsonl").returncode == 4
+        assert run(cluster, "export", tmp_path / "none.jsonl", "--timeout=1").returncode == 4
         wait_until(lambda: "--skip-unreadable" in run(cluster, "status").stdout, "the warning names the remedy")
-        results = [run(cluster, "export", "--skip-unreadable", tmp_path / name) for name in ("a.jsonl", "a.dyn")]
+        skipping = ("export", "--skip-unreadable", "--timeout=1")
+        results = [run(cluster, *skipping, tmp_path / name) for name in ("a.jsonl", "a.dyn")]
         if offset == 1000:  # interrupted after the gap
             (tmp_path / "cut.dyn").write_bytes((tmp_path / "a.dyn").read_bytes()[:-10])
             assert "cannot be continued" in run(cluster, "export", tmp_path / "cut.dyn").stderr

@@ -9,9 +9,10 @@ from dynafast._ext.data.atomic import register_of
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call
+from dynafast.client.calls import apply as calls
 from dynafast.core.copies import apply
-from dynafast.errors import BadRequestError
-from dynafast.protocol import ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
+from dynafast.errors import BadRequestError, RefusedError
+from dynafast.protocol import ATOMIC_PREFIX, IF_MISSING, IF_NO_VALUE, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.scenarios.feed import FeedCluster
 from dynafast.sim.workloads.programs import Program
@@ -36,8 +37,8 @@ def started(nodes=3):
     return stage, Program(stage.sim, "client")
 
 
-def applying(*pages):
-    return partial(Call.apply_pages, pages=[StatePage.of_rows(rows) for rows in pages])
+def applying(rows):
+    return partial(Call.apply_page, page=StatePage.of_rows(rows))
 
 
 def state_of(stage, key):
@@ -90,14 +91,14 @@ def test_unusual_states_are_left_to_apply():
         client.call(applying([(RESERVED_PREFIX + b"x", 0, 0, 0, [])]))
 
 
-def test_a_later_page_wins_and_a_consumer_is_given_every_state():
+def test_a_later_state_wins_and_a_consumer_is_given_every_state():
     stage, client = started()
     stage.follow(1)
     keys = [b"key-%d" % number for number in range(1500)]
     first, second = (
         [(key, 0, 0, 0, [(1, value, 0)]) for key in keys[:count]] for value, count in ((b"1", 1500), (b"2", 9))
     )
-    assert left_to_apply(client, applying(first, second)) == []
+    assert left_to_apply(client, applying(first + second)) == []
     stage.expect_gaps(0)
     assert [stage.follower.values(key) for key in keys] == [[b"2"]] * 9 + [[b"1"]] * 1491
 
@@ -108,3 +109,81 @@ def test_a_later_page_wins_and_a_consumer_is_given_every_state():
 def test_a_malformed_page_is_refused(page):
     stage, _ = started(1)
     assert stage.ask(stage.hosts[0], Op.APPLY_PAGE, [None, 2, 2, 0], page)[2] == "bad-request"
+
+
+def importing(condition, rows):
+    def begin(call):
+        writer = yield from call.new_writer(condition)
+        return (yield from call.apply_page(StatePage.of_rows(rows), writer=writer))
+
+    return begin
+
+
+@pytest.mark.parametrize("has_pages", [True, False])
+@pytest.mark.parametrize("condition", [IF_MISSING, IF_NO_VALUE])
+def test_a_condition_keeps_values_and_tombstones(condition, has_pages):
+    stage, client = started()
+    host = stage.hosts[0]
+    for one in () if has_pages else stage.hosts:
+        one.leave_pages()
+    for key, options in (b"live", {}), (b"deleted", {}), (b"expired", {"ttl": 50}):
+        stage.put(host, key, b"live", w=3, **options)
+        stage.change(host, key, "set", b"live", **options)
+    client.call(lambda call: call.delete(b"deleted"))
+    stage.change(host, b"deleted", "delete", None)
+    stage.wait(0.1)
+    keys = [kind + name for kind in (b"", ATOMIC_PREFIX) for name in (b"live", b"deleted", b"expired", b"missing")]
+    begin = importing(condition, [(key, 0, 0, 0, [(0, b"saved", 0)]) for key in keys])
+    kept = {b"live", b"deleted", ATOMIC_PREFIX + b"live"}
+    if condition == IF_MISSING:
+        kept |= {ATOMIC_PREFIX + b"deleted", ATOMIC_PREFIX + b"expired"}
+    assert client.call(begin) == kept
+    stage.wait(0.01)
+    assert {key for key in keys if b"saved" in repr(state_of(stage, key)).encode()} == set(keys) - kept
+    assert client.call(begin) == set(keys)
+
+
+def test_a_retry_with_a_condition_does_not_undo_a_touch():
+    stage, client = started()
+    writer = client.call(lambda call: call.new_writer(IF_MISSING))
+    page = StatePage.of_rows([(b"key", 0, 0, 0, [(0, b"saved", 0)])])
+    begin = partial(Call.apply_page, page=page, writer=writer)
+    for host in stage.hosts:
+        host.leave_pages()
+    client.call(begin)
+    client.call(lambda call: call.touch(b"key", 1000))
+    stage.wait(0.01)
+    touched = state_of(stage, b"key")
+    client.call(begin)
+    assert state_of(stage, b"key") == touched != [[b"saved"]]
+
+
+def test_siblings_in_several_requests_replace_no_write_between_them(monkeypatch):
+    stage, client = started()
+    for host in stage.hosts:
+        host.leave_pages()
+    monkeypatch.setattr(calls, "PART_SIZE", 1)
+    values = [(0, b"one", 0), (0, b"two", 0)]
+    assert client.call(importing(IF_MISSING, [(b"whole", 0, 0, 0, values)])) == set()
+    assert state_of(stage, b"whole") == [[b"one"], [b"two"]]
+
+    stamped = calls.ApplyCalls._stamped
+
+    def with_a_put(call, writer, begin, contents):
+        if contents and isinstance(contents[0], list) and contents[0][0][4]:
+            yield from call.put(b"key", b"live", w=3)
+        return (yield from stamped(call, writer, begin, contents))
+
+    monkeypatch.setattr(calls.ApplyCalls, "_stamped", with_a_put)
+    assert client.call(importing(IF_MISSING, [(b"key", 0, 0, 0, values)])) == {b"key"}
+    assert [b"live"] in state_of(stage, b"key")
+
+
+def test_a_condition_needs_all_running_nodes_upgraded():
+    stage, client = started()
+    for host in stage.hosts:
+        for peer in host.node.cluster.peers.values():
+            peer.is_current = False
+    with pytest.raises(RefusedError, match="upgrade all nodes first"):
+        client.call(importing(IF_MISSING, ROWS))
+    client.call(importing(None, ROWS))

@@ -129,32 +129,26 @@ def test_json_lines_that_have_skipped_keys_fail(cluster, db, tmp_path, monkeypat
     file = tmp_path / "all.jsonl"
     create(db, "gaps", ITEMS[:1])
     with monkeypatch.context() as patched:
-        patched.setattr(sources, "_rows_of_page", without_pages)
+        patched.setattr(sources.StateSource, "read", without_pages)
         patched.setattr(Call, "_scan", first_partition_unreadable)
         assert main(["export", str(file), "--skip-unreadable", "--at", cluster.addresses[0]]) == 4
     status, text = said(run(cluster, "import", file, "--table", "gaps", "--as", "gaps-copy"))
     assert (status, "incomplete when it was written" in text) == (4, True), text
 
 
-def test_items_without_their_definition_fail_the_export_even_after_an_interruption(cluster, db, tmp_path, monkeypatch):
-    def unavailable(_call, prefix):
-        raise UnavailableError(f"no quorum for {prefix}")
+def test_an_export_stays_incomplete_after_an_interruption(cluster, db, tmp_path, monkeypatch):
+    def export(name):
+        return main(["export", str(tmp_path / name), "--prefix", "unfinished", "--at", cluster.addresses[0]])
 
-    def export(name, prefix):
-        return main(["export", str(tmp_path / name), "--prefix", prefix, "--at", cluster.addresses[0]])
-
-    create(db, "undefined")
+    create(db, "unfinished")
     with monkeypatch.context() as patched:
-        patched.setattr(exporting, "definitions", unavailable)
-        assert [export("keys.dyn", "no table"), export("a.jsonl", "undefined"), export("a.dyn", "undefined")] == [
-            0,
-            4,
-            4,
-        ]
+        patched.setattr(exporting, "is_unfinished_standby", bool)
+        assert [export("a.jsonl"), export("a.dyn")] == [4, 4]
     for name in ("a.jsonl", "a.dyn"):
         assert "incomplete when it was written" in said(run(cluster, "import", tmp_path / name))[1]
     (tmp_path / "a.dyn").write_bytes((tmp_path / "a.dyn").read_bytes()[:-5])
-    assert export("a.dyn", "undefined") == 4
+    assert export("a.dyn") == 4
+    assert "incomplete when it was written" in said(run(cluster, "import", tmp_path / "a.dyn"))[1]
 
 
 def test_a_token_with_a_prefix_saves_and_restores_its_tables_without_a_gateway(tmp_path):

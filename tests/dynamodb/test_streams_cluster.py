@@ -96,7 +96,7 @@ def test_exports_and_backups_leave_out_what_only_the_stream_has(cluster, first, 
     options = command_options(cluster, first)
     assert main(["export", str(tmp_path / "all.dyn"), *options]) == main(["backup", str(tmp_path / "b"), *options]) == 0
     with (tmp_path / "all.dyn").open("rb") as file:
-        exported = repr(list(ArchiveReader(file).pages()))
+        exported = repr([page.rows() for page in ArchiveReader(file).pages()])
     for saved in (exported, repr([page.rows() for page in Backups(Directory(tmp_path / "b")).pages(1)])):
         assert ("current" in saved, "overwritten" in saved) == (True, False)
 

@@ -16,7 +16,7 @@ from dynafast import WriteUncertainError
 from dynafast.cli.main import main
 from dynafast.client.calls import Call
 from dynafast.copies.redis import source, values
-from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
+from dynafast.protocol import RESERVED_PREFIX
 from dynafast.protocol.limits import VALUE_MAX
 from dynafast.testing import Cluster
 from tests.cluster.load import free_address
@@ -212,35 +212,19 @@ def test_a_slow_source_does_not_lengthen_ttls(url, cluster, monkeypatch) -> None
     assert abs(target(cluster).pexpiretime("key") - connect(url).pexpiretime("key")) < 2000
 
 
-def test_failed_writes_are_retried_once_and_then_listed(url, cluster, capsys, monkeypatch) -> None:
-    connect(url).mset({"good": 1, "flaky": 1, "bad": 1})
-    real, failures = Call.create_many, {b"flaky": 1, b"bad": 2}
-
-    def create_many(call, items):
-        outcomes = []
-        for key, outcome in (yield from real(call, items)):
-            name = key.removeprefix(ATOMIC_PREFIX)
-            failures[name] = failures.get(name, 0) - 1
-            outcomes.append((key, WriteUncertainError("no response") if failures[name] >= 0 else outcome))
-        return outcomes
-
-    monkeypatch.setattr(Call, "create_many", create_many)
-    assert run(cluster, url) == 5
-    assert capsys.readouterr().out == "database 0, key 'bad': the write failed: no response\n2 keys written, 1 failed\n"
-
-
 def test_an_import_gives_up_when_the_cluster_takes_nothing(url, cluster, capsys, monkeypatch) -> None:
     connect(url).mset(dict.fromkeys(map(str, range(5000)), 1))
 
-    def create_many(_call, items):
-        yield from ()
-        return [(key, WriteUncertainError("no response")) for key, _ in items]
+    def apply_page(_call, **_):
+        raise WriteUncertainError("no response")
 
-    monkeypatch.setattr(Call, "create_many", create_many)
-    assert run(cluster, url, "--json") == 5
-    said = capsys.readouterr()
-    assert json.loads(said.out)["failed"] < 2500
-    assert "giving up" in said.err
+    with monkeypatch.context() as patched:
+        patched.setattr(Call, "apply_page", apply_page)
+        assert run(cluster, url, "--json") == 5
+    said = json.loads(capsys.readouterr().out)
+    assert (said["written"], said["error"]) == (0, "no response")
+    assert 0 < said["failed"] < 5000
+    assert run(cluster, url) == 0
 
 
 def test_errors_name_the_remedy_and_not_the_password(url, cluster, capsys, monkeypatch) -> None:

@@ -9,7 +9,6 @@ May not: touch a socket, a clock or a random source; wait.
 """
 
 from dynafast.client.calls.admin import CHECK_S
-from dynafast.client.calls.apply import ApplyCalls
 from dynafast.client.calls.base import CallSteps, Run, Step, asked
 from dynafast.client.calls.bulk import batches
 from dynafast.client.calls.defaults import Defaults
@@ -22,7 +21,7 @@ from dynafast.client.results import Resolver
 __all__ = ["CHECK_S", "Call", "CallSteps", "Defaults", "Run", "Step", "asked", "batches"]
 
 
-class Call(KeyCalls, ItemCalls, RestoreCalls, ApplyCalls, LimitCalls):
+class Call(KeyCalls, ItemCalls, RestoreCalls, LimitCalls):
     """One call of a client. Each public method begins one kind of call, and returns its steps.
 
     `Caller` describes the arguments.

@@ -28,20 +28,20 @@ TIME_MAX_MS = 1 << 47  # beyond the year 6000
 PAGE_COUNT, PAGE_SIZE = 65_536, 2 * 1024 * 1024  # at most, unless a page has only one state
 ID_SIZE = 16
 _NAME = re.compile(r"([0-9]{8})\.backup")
-_OFFSET = struct.Struct(">Q")  # of the summary
+OFFSET = struct.Struct(">Q")  # of the summary
 
 
 class Summary(NamedTuple):
     """What a backup says of itself.
 
     Attributes:
-        number: its place in the repository, from 1.
+        number: its place in the repository, from 1. A finished export has 1, and an unfinished one 0.
         id: random, and kept when the backup is merged into a full one.
         parent: the id of the backup that this one continues; None: it is full.
         cluster: the id of the cluster, in hex.
         prefix: that of the keys which it covers.
         time_ms: the cluster's time when it began, in Unix milliseconds.
-        cursor: where the change feed continues; None: the cluster had no feed.
+        cursor: where the change feed continues; None: the cluster had no feed. See `archive` for an export.
         keys, deletions: how many of its states have values, and how many have none.
         lag_ms: how far a standby was behind its source then, or a primary region behind another that it did not await.
         pending_hints: whether it is incomplete: it may lack writes that were acknowledged before it began.
@@ -97,24 +97,35 @@ def read_index(file: BinaryIO, path: str) -> tuple[int, int] | None:
 
 
 class Writer:
-    """Writes a backup to an empty file."""
+    """Writes a backup to an empty file, which begins with *magic*.
 
-    def __init__(self, file: BinaryIO) -> None:
+    Attributes:
+        keys, deletions, size: those of the file so far.
+    """
+
+    def __init__(self, file: BinaryIO, magic: bytes = MAGIC) -> None:
         self._file = file
-        self._keys = self._deletions = 0
-        self.size = file.write(MAGIC)
+        self.keys = self.deletions = 0
+        self.size = file.write(magic)
 
     def write(self, page: StatePage) -> None:
         """Write states. Of two states of a key, the later counts."""
         for part in page.parts(PAGE_COUNT, PAGE_SIZE):
             self.size += write_block(self._file, part)
-        self._keys += len(page) - page.deletions
-        self._deletions += page.deletions
+        self.keys += len(page) - page.deletions
+        self.deletions += page.deletions
+
+    def note(self, summary: Summary) -> Summary:
+        """Write a summary with the counts so far, and return that."""
+        summary = summary._replace(keys=self.keys, deletions=self.deletions)
+        self.size += write_block(self._file, summary._asdict())
+        return summary
 
     def finish(self, summary: Summary) -> Summary:
         """End the file, and return *summary* with the counts."""
-        summary, offset = summary._replace(keys=self._keys, deletions=self._deletions), self.size
-        self.size += write_block(self._file, summary._asdict()) + self._file.write(_OFFSET.pack(offset))
+        offset = self.size
+        summary = self.note(summary)
+        self.size += self._file.write(OFFSET.pack(offset))
         return summary
 
 
@@ -123,12 +134,12 @@ class Reader:
 
     def __init__(self, file: BinaryIO, path: str) -> None:
         self._file, self._path = file, path
-        if _has_magic(file, path) and (size := file.seek(0, os.SEEK_END)) > len(MAGIC) + _OFFSET.size:
-            file.seek(size - _OFFSET.size)
-            (self._end,) = _OFFSET.unpack(file.read(_OFFSET.size))
+        if _has_magic(file, path) and (size := file.seek(0, os.SEEK_END)) > len(MAGIC) + OFFSET.size:
+            file.seek(size - OFFSET.size)
+            (self._end,) = OFFSET.unpack(file.read(OFFSET.size))
             file.seek(min(self._end, size))
-            summary = _summary(read_block(file))
-            if summary is not None and file.tell() == size - _OFFSET.size:
+            summary = summary_in(read_block(file))
+            if summary is not None and file.tell() == size - OFFSET.size:
                 self.summary = summary
                 return
         raise UnusableError(f"{path} is corrupt or truncated")
@@ -157,7 +168,8 @@ def _has_magic(file: BinaryIO, path: str) -> bool:
     return version > 0
 
 
-def _summary(fields: Any) -> Summary | None:
+def summary_in(fields: Any) -> Summary | None:
+    """Return the summary in a block's item; None if it has none."""
     match Summary._make(map(fields.get, Summary._fields)) if isinstance(fields, dict) else None:
         case Summary(
             int(), bytes(), None | bytes(), str(), bytes(), int(), None | bytes(), int(), int(), None | int()

@@ -65,7 +65,12 @@ def save(
     progress: OnProgress | None = None,
 ) -> Job[Saved]:
     """Add a backup of the source cluster to a repository. `dynafast.backup` describes the arguments."""
-    summary, status = yield from of_source(partial(_begin, prefix=prefix, local=local))
+    summary, status = yield from of_source(partial(begin, prefix=prefix, local=local))
+    if is_unfinished_standby(status):
+        raise BackupError(
+            "the cluster is a standby whose mirror is copying all keys, so a backup would lack some:"
+            " wait for the copy to end, or back up the source"
+        )
     start = yield from now()
     catalog = _Catalog(summary, timeout_s)
     yield from catalog.begin()
@@ -127,15 +132,15 @@ def save(
         return (yield from write(StateSource(prefix, None, timeout_s, logs=False)))
 
 
-def _begin(call: Call, prefix: bytes, *, local: bool) -> Generator[Step, Any, tuple[Summary, dict[str, Any]]]:
+def is_unfinished_standby(status: dict[str, Any]) -> bool:
+    """Whether a cluster is a standby whose mirror is copying all keys."""
+    return not (status.get("standby") or {}).get("complete", True)
+
+
+def begin(call: Call, prefix: bytes, *, local: bool) -> Generator[Step, Any, tuple[Summary, dict[str, Any]]]:
     """Return the summary of a full backup that begins now, without its number, and the status of the cluster."""
     status = yield from call.status()
     standby, time_ms = status.get("standby") or {}, to_ms(call._core.time)
-    if not standby.get("complete", True):
-        raise BackupError(
-            "the cluster is a standby whose mirror is copying all keys, so a backup would lack some:"
-            " wait for the copy to end, or back up the source"
-        )
     lag_ms = min(time_ms, round(standby["lag_seconds"] * 1000)) if standby.get("source") else None
     id, region = call._core.random.randbytes(ID_SIZE), status["cluster"].get("region") if local else None
     if local and region is None:

@@ -19,14 +19,19 @@ import base64
 import json
 import re
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, TextIO
 
 from dynafast._ext.clock import from_ms, to_seconds
+from dynafast._ext.data import encoded
+from dynafast._ext.states import StatePage
+from dynafast.client.calls.apply import State, states_in
 from dynafast.client.calls.items import Items
 from dynafast.client.feed.pages import names_of
-from dynafast.copies import archive
+from dynafast.copies.archive import GAPS_TEXT
+from dynafast.copies.backups.files import Summary
 from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.formats.extent import OBJECT_LIMIT, Limit
 from dynafast.copies.formats.objects import Item, read_objects
@@ -35,7 +40,7 @@ from dynafast.copies.formats.source import SourceFile
 from dynafast.copies.formats.values import named, value_fields
 from dynafast.errors import BadRequestError, TooLargeError
 from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, DATABASES_COUNT, database_prefix, is_uint
-from dynafast.protocol.limits import RECORD_MAX, TTL_MAX_MS, VERSIONS_MAX_COUNT
+from dynafast.protocol.limits import COLLECTION_MAX, RECORD_MAX, TTL_MAX_MS, VERSIONS_MAX_COUNT
 from dynafast.text.wording import count_text
 
 # A control character takes six characters in JSON. A line has a few hundred elements at most, so they may cost much.
@@ -50,6 +55,12 @@ _REMEDIES = {
     "collection": "it applies only to a key whose line has 'atomic'",
     "item": "the line of an item has 'item_of' in the place of 'key'",
 }
+_COLLECTIONS = {
+    b"h": encoded.EncodedHash,
+    b"l": encoded.EncodedList,
+    b"s": encoded.EncodedSet,
+    b"z": encoded.EncodedSortedSet,
+}
 # mongoexport wraps an id in an object with one of these names.
 _ID_WRAPPERS = ("$oid", "$numberLong", "$numberInt")
 
@@ -58,18 +69,18 @@ _as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would mak
 
 
 class LineWriter:
-    """Writes an export of the cluster with the id *cluster*."""
+    """Writes an export as JSON Lines, as a backup's `Writer` writes its file. *begun* is the first summary."""
 
-    def __init__(self, text: TextIO, cluster: str) -> None:
+    def __init__(self, text: TextIO, begun: Summary) -> None:
         self._text = text
-        self._cluster = cluster
+        self._begun = begun
         self._count = 0
         self._held: dict[str, Any] | None = None  # the latest line, which may be the last
 
-    def write(self, page: Iterable[archive.Row]) -> None:
-        """Write one page of a scan."""
-        for row in page:
-            fields = _fields_of(row, self._cluster)
+    def write(self, page: StatePage) -> None:
+        """Write states."""
+        for state in states_in(page):
+            fields = _fields_of(state, self._begun)
             if self._held is None:
                 fields[BEGINS] = True
             else:
@@ -77,13 +88,17 @@ class LineWriter:
             self._held = fields
             self._count += 1
 
-    def finish(self, *, has_gaps: bool) -> None:
-        """Write the last line. *has_gaps*: whether the export may lack keys or writes."""
+    def note(self, _summary: Summary) -> None:
+        """Do nothing, since such a file cannot be continued."""
+
+    def finish(self, summary: Summary) -> Summary:
+        """Write the last line, and return *summary* with the count."""
         if self._held is not None:
             self._held[ENDS] = self._count
-            if has_gaps:
+            if summary.pending_hints:
                 self._held[HAS_GAPS] = True
             self._text.write(_as_json(self._held) + "\n")
+        return summary._replace(keys=self._count)
 
 
 class _Fields:
@@ -135,23 +150,23 @@ class _Marks:
         elif self.missing > 0:
             cause = f"the export lacks {count_text(self.missing, 'line')}: copy the file again"
         elif self.has_gaps:
-            cause = archive.GAPS_TEXT
+            cause = GAPS_TEXT
         else:
             return
         doubts.check(Doubt.INCOMPLETE, cause, "import the lines that it has")
 
 
-def _fields_of(row: archive.Row, cluster: str) -> dict[str, Any]:
-    is_collection = row.key.startswith(COLLECTION_PREFIX)
-    key, item, is_atomic, database = names_of(row.state().stored_key if is_collection else row.key)
+def _fields_of(state: State, begun: Summary) -> dict[str, Any]:
+    key, item, is_atomic, database = names_of(state.stored_key)
     fields = named("key", key) if item is None else named("item_of", key) | named("item", item)
     if is_atomic:
         fields["atomic"] = True
     if database:
         fields["database"] = database
-    if is_collection:
+    if state.collection:
         fields["collection"] = True
-    return fields | value_fields(row.versions) | ({"fence": row.fence} if row.fence else {}) | {"cluster": cluster}
+    fields |= value_fields(one for one in state.versions if not 0 < one.end <= from_ms(begun.time_ms))
+    return fields | ({"fence": state.fence} if state.fence else {}) | {"cluster": begun.cluster}
 
 
 def as_item(row: TextRow, field: str) -> TextRow:
@@ -214,7 +229,7 @@ def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
 
 
 def _stored_key(fields: _Fields) -> bytes:
-    """Return the key of an exported line, as `Client.restore_many` takes it."""
+    """Return the key of an exported line, as `exported_state` takes it."""
     is_atomic = _flag("atomic", fields)
     if "item_of" in fields.all or "item_of_b64" in fields.all:
         key = Items(_unnamed("item_of", fields), atomic=is_atomic).wire_key(_unnamed("item", fields))
@@ -251,9 +266,8 @@ def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:
             f"this key has {len(values)} values. It needs at least 1, and can have at most {most}: correct the list"
         )
     versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default), key)) for value in values]
-    if len(versions) > 1:
-        # An import recognises the siblings that it has written by these ids, and two may have the same value.
-        versions = [one._replace(write_id=b"%d %b" % (index, one.value)) for index, one in enumerate(versions)]
+    if key.startswith(COLLECTION_PREFIX) and not all(_is_collection(one.value) for one in versions):
+        raise ValueError("the encoded collection is corrupt: take the line from an export, or remove it")
     if not is_uint(fence) or (fence and not key.startswith(ATOMIC_PREFIX)):
         raise ValueError(
             "the field 'fence' is the fencing token of an atomic key, a whole number: correct or remove it"
@@ -265,6 +279,13 @@ def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:
             cause = f"line {line}: the field {excerpt(name)} would be lost: {remedy}"
             doubts.check(Doubt.UNUSED, cause, "leave out such fields")
     return TextRow(line, key, versions, origin, fence)
+
+
+def _is_collection(data: bytes) -> bool:
+    """Whether a value is a collection as a node encodes it. APPLY would store any bytes."""
+    with suppress(KeyError, encoded.CorruptCollectionError):
+        return len(data) <= COLLECTION_MAX and _COLLECTIONS[data[:1]](data).is_canonical()
+    return False
 
 
 def _missing(name: str, fields: dict[str, Any], remedy: str) -> ValueError:

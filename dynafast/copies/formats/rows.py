@@ -7,10 +7,11 @@ from typing import NamedTuple
 import xxhash
 
 from dynafast._ext.keys import split_item
+from dynafast.client.calls.restore import exported_state
 from dynafast.client.results import Version
 from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.formats.source import SourceFile
-from dynafast.copies.states import State, exported_state
+from dynafast.copies.states import State
 from dynafast.errors import BadRequestError, DynafastError
 from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 
@@ -38,8 +39,7 @@ class TextRow(NamedTuple):
 
     def state(self) -> State:
         """Return the key's state."""
-        state = exported_state(self.key, self.versions)
-        return state._replace(fence=self.fence) if self.fence else state
+        return exported_state(self.key, self.versions, self.fence)
 
 
 def excerpt(text: str) -> str:

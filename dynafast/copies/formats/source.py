@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, TextIO, cast
 
-from dynafast.copies.archive import MAGIC
+from dynafast.copies.archive import FAMILY
 from dynafast.errors import BadRequestError, ConfigError
 
 FORMATS = {".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "json", ".csv": "csv", ".tsv": "tsv", ".tab": "tsv"}
@@ -58,7 +58,7 @@ class SourceFile:
         self._compressed = file.read(2) == b"\x1f\x8b"
         with self.binary() as content:
             self._head = content.read(HEAD_SIZE)
-        self.is_export = self._head.startswith(MAGIC)
+        self.is_export = self._head.startswith(FAMILY)
         for pattern, what in _UNSUPPORTED.items():
             if not self.is_export and re.match(pattern, self._head, re.DOTALL):
                 raise ConfigError(f"{str(path)!r} is {what}")

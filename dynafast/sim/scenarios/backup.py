@@ -3,11 +3,13 @@
 A restored cluster must have what the source had. In one that has data, only what the user has asked for may change.
 """
 
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
 from dynafast._ext.client.exchange import Wait
 from dynafast._ext.states import StatePage
+from dynafast.client.calls import Call
 from dynafast.client.calls.apply import ApplyCalls
 from dynafast.client.results import Version
 from dynafast.copies import mirror
@@ -15,7 +17,7 @@ from dynafast.copies.backups.files import Writer, file_name
 from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.series import Backups
 from dynafast.copies.handoff import Coverage
-from dynafast.copies.pipeline import Meter, Pages, copy, paged
+from dynafast.copies.pipeline import Meter, Pages, paged
 from dynafast.copies.sink import ClusterSink, Policy
 from dynafast.copies.states import State
 from dynafast.errors import FeedGapError
@@ -215,19 +217,34 @@ def restore_of_a_prefix(vault: Vault) -> None:
 @shaped(build_count=2)
 def export_is_continued(vault: Vault) -> None:
     """An export is killed twice, and continued each time. It has every key."""
-    vault.fill(60)
+    vault.fill(100)
     file = ExportFile(vault.source)
     for _ in range(2):
-        process = file.start(rate=20)
-        vault.wait(0.7)
-        process.kill()
+        file.interrupt()
         vault.expect(file.states() and not file.is_over, "the export is interrupted")
     file.finish()
     file.check(vault.target)
 
 
+@shaped(build_count=2)
+def export_beside_deletes(vault: Vault) -> None:
+    """Keys are deleted while an export is interrupted, and one replica misses that. It has only those read before."""
+    keys = [b"key-%d" % number for number in range(60)]
+    for key in keys:
+        vault.write(vault.source, b"saved", key)
+    file = ExportFile(vault.source)
+    file.interrupt()
+    read = {state.stored_key for state in file.states()}
+    vault.source.hosts[0].disk.full = True
+    for key in keys[::2]:
+        vault.call(vault.source, partial(Call.delete, key=key))
+    file.finish()
+    saved = {state.stored_key for state in file.states()}
+    vault.expect(set(keys[1::2]) <= saved <= {*keys[1::2], *read} != set(keys), "it has the keys that existed")
+
+
 def import_beside_writes(vault: Vault) -> None:
-    """A user writes keys before and during an import. Those writes stay, and all other keys arrive."""
+    """A user writes and deletes keys before and during an import. Those changes stay, and all other keys arrive."""
     for number in range(12):
         vault.write(vault.source, b"saved", b"key-%d" % number)
         vault.atomic(vault.source, b"saved", b"key-%d" % number)
@@ -240,7 +257,7 @@ def import_with_fencing_tokens(pair: Pair) -> None:
     """An import writes only the missing key, but both it and the one that the cluster has refuse a stale token."""
     pair.atomic(pair.target, b"live", b"present")
     states = [State(ATOMIC_PREFIX + key, [Version(0, 0, 0, b"", b"saved")], fence=7) for key in (b"present", KEY)]
-    job = copy(Pages(paged(states)), ClusterSink(timeout_s=10, policy=Policy.KEEP), Meter())
+    job = ClusterSink(timeout_s=10, policy=Policy.KEEP).load(Pages(paged(states)), Meter())
     JobProcess(job, pair.target, pair.target).wait("story")
     for key, value in (b"present", b"live"), (KEY, b"saved"):
         _expect_fenced(pair, key, 7)
@@ -249,13 +266,13 @@ def import_with_fencing_tokens(pair: Pair) -> None:
 
 def gap_while_a_page_is_written(pair: Pair) -> None:
     """The mirror meets a gap while its last page is held up. That page does not overwrite what it copies next."""
-    apply_pages, read, events = ApplyCalls.apply_pages, mirror._Changes._next_pages, list[str]()
+    apply_page, read, events = ApplyCalls.apply_page, mirror._Changes._next_pages, list[str]()
 
     def slowly(call: ApplyCalls, **given: Any) -> Any:
         if not events:
             events.append("held up")
             yield Wait(call.after(5), None)
-        return (yield from apply_pages(call, **given))
+        return (yield from apply_page(call, **given))
 
     def with_a_gap(changes: mirror._Changes, call: Any) -> Any:
         yield Wait(call.after(0.5), None)
@@ -266,7 +283,7 @@ def gap_while_a_page_is_written(pair: Pair) -> None:
 
     pair.write(pair.source, b"old")
     with (
-        patch.object(ApplyCalls, "apply_pages", slowly),
+        patch.object(ApplyCalls, "apply_page", slowly),
         patch.object(mirror._Changes, "_next_pages", with_a_gap),
         patch.object(mirror, "GATHER_COUNT", 1),
     ):

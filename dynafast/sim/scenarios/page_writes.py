@@ -12,6 +12,7 @@ from dynafast.client.results import Version
 from dynafast.core.copies.apply import Applier, _Request
 from dynafast.core.health.monitor import RELAY_NS
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.sim.checks.copies import state_of
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.world import SECOND
@@ -61,6 +62,28 @@ def page_meets_other_writes(pair: Pair) -> None:
     pair.wait(0.5)  # a node reports a lowered rank at its next tick
     pair.has(pair.target, [b"restored", b"sibling"])
     pair.expect(_fence(pair, LOCK) == 9, "the fence stays")
+
+
+def import_meets_earlier_writes(pair: Pair) -> None:
+    """A delete, an overwrite and a put that were sent before an import arrive between its two steps. None is lost."""
+    keys = [b"deleted", b"overwritten", b"put", b"atomic"]
+    host = pair.at(pair.target).hosts[0]
+    sent = host.node.coordinator.time
+
+    def write() -> None:
+        pair.put(host, keys[0], None, overwrite=True, time=sent)
+        pair.put(host, keys[1], b"live", overwrite=True, time=sent)
+        pair.put(host, keys[2], b"live", time=sent)
+        pair.atomic(pair.target, b"live", keys[3])
+
+    pair.wait(0.1)
+    saved = [(key, [Version(0, 0, 0, b"", b"restored")]) for key in (*keys[:3], ATOMIC_PREFIX + keys[3])]
+    _between_steps(pair, partial(Call.restore_many, items=saved, origin=None, replace=False), write)
+    pair.wait(0.5)
+    pair.has(pair.target, [], keys[0])
+    pair.has(pair.target, [b"live"], keys[1])
+    pair.expect((b"live", 0) in state_of(pair.target, keys[2], sent)[0], "the put stays as a sibling")
+    pair.has(pair.target, [b"live"], ATOMIC_PREFIX + keys[3])
 
 
 def page_meets_a_higher_promise(pair: Pair) -> None:
@@ -146,3 +169,8 @@ def request_arrives_again_without_pages(pair: Pair) -> None:
 def restore_arrives_again_without_pages(pair: Pair) -> None:
     """The scenario ``restore-arrives-again``, with states that go by APPLY."""
     standby.restore_arrives_again(pair.without_pages())
+
+
+def import_meets_earlier_writes_without_pages(pair: Pair) -> None:
+    """The scenario ``import-meets-earlier-writes``, with states that go by APPLY."""
+    import_meets_earlier_writes(pair.without_pages())

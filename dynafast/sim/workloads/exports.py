@@ -1,12 +1,16 @@
-"""A part of the workload ``backup``: the shipped library exports the cluster, and imports the file beside a writer."""
+"""A part of the workload ``backup``: the shipped library exports the cluster, and imports the file beside a user."""
 
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from io import BytesIO
+from math import inf
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
 from dynafast.client.calls import Call
+from dynafast.client.calls.apply import states_in
 from dynafast.client.counters.layout import window_id
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.exporting import Exported, export
@@ -27,10 +31,10 @@ from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Simulation
 from dynafast.sim.workloads.programs import Begin, JobProcess, Program, Script, Sleep, call_once
 
-TIMEOUT_S = 10
+TIMEOUT_S = 4
 KILLED = 0.6  # share of the exports under faults
 LINES = 0.4  # share of the imports that read JSON Lines
-USED_COUNT = 6  # keys that a user writes before an import, and as many during it
+USED_COUNT = 6  # keys that a user writes before an import. As many are written during it, and likewise deleted
 NEW_PREFIX = b"imported-"
 LIVE = b"of a user"
 
@@ -48,6 +52,7 @@ class ExportFile:
         self._source = source
         self._as_lines = as_lines
         self._begun = Period(source, sloppy=True)
+        self._meter = Meter()
         self.data = b""
         self.is_over = False
         self.period: Period | None = None
@@ -62,16 +67,23 @@ class ExportFile:
             if process.error is None and not process.result.gaps:
                 self.period = self._begun.end()
 
-        process = JobProcess(self._run(rate), self._source, self._source, ended)
+        self._meter = Meter(rate=rate)
+        process = JobProcess(self._run(), self._source, self._source, ended)
         return process
 
-    def _run(self, rate: float | None) -> Job[Exported]:
+    def interrupt(self) -> None:
+        """Begin a slow run, and kill it once it has written some keys."""
+        process = self.start(rate=20)
+        self._source.wait(lambda: None if self._meter.keys else "the export has no key", invariant="exports-work")
+        process.kill()
+
+    def _run(self) -> Job[Exported]:
         with TemporaryDirectory() as directory:
             path = Path(directory, "export")
             if self.data:
                 path.write_bytes(self.data)
             try:
-                return (yield from export(path, b"", Meter(rate=rate), lines=self._as_lines))
+                return (yield from export(path, b"", self._meter, lines=self._as_lines))
             finally:
                 self.data = path.read_bytes() if path.exists() else b""
 
@@ -90,7 +102,7 @@ class ExportFile:
         """Return what the file has."""
         if self._as_lines:
             return [row.state() for row in lines.read_rows(self.opened(), None, Doubts([], nothing))]
-        return [row.state() for page in ArchiveReader(BytesIO(self.data)).pages() for row in page]
+        return [state for page in ArchiveReader(BytesIO(self.data)).pages() for state in states_in(page)]
 
     def check(self, target: Simulation) -> None:
         """Check a complete file as a backup is checked, by giving the clients' keys its states in *target*."""
@@ -159,25 +171,38 @@ def _writing(key: bytes) -> Begin:
     return partial(Call.put, key=key, value=LIVE)
 
 
-def _write_later(user: Program, key: bytes, delay_ns: int, acknowledged: list[bytes]) -> Script[None]:
+def _deleting(key: bytes) -> list[Begin]:
+    """Return the calls that leave a stored key with a tombstone. A missing atomic key gets none from a delete."""
+    if key.startswith(ATOMIC_PREFIX):
+        name = key.removeprefix(ATOMIC_PREFIX)
+        return [_writing(key), partial(Call.change, key=name, action="delete", argument=None, options={}, timeout=None)]
+    # An import reads no hints.
+    return [partial(Call.delete, key=key, sloppy=False)]
+
+
+def _call_later(user: Program, calls: list[Begin], delay_ns: int, acknowledge: Callable[[], None]) -> Script[None]:
     yield Sleep(delay_ns)
-    try:
-        yield from user.calling(_writing(key))
-    except DynafastError:
-        return
-    acknowledged.append(key)
+    with suppress(DynafastError):
+        for begin in calls:
+            yield from user.calling(begin)
+        acknowledge()
+
+
+def _gc_epoch(site: Simulation) -> float:
+    """Return the highest GC epoch. All members enter a new one before a tombstone is collected."""
+    return max((host.node.cluster.replica.epoch for host in site.running), default=inf)
 
 
 def import_beside_a_writer(file: ExportFile, target: Simulation, rng: Random) -> None:
-    """Import under new names while faults strike, and then again. No write of a user is lost, and no key missing."""
+    """Import under new names while faults strike, and again. A user's writes and deletes stay, and the rest arrives."""
     states = file.states()
     rows = (table_row(state.stored_key, state.versions[-1].value) for state in states if state.versions)
     tables = {table_of(row[0]) for row in rows if row is not None}
     scope = Scope(excluded=tuple(sorted(name.encode() for name in tables if name)), renaming=(b"", NEW_PREFIX))
     saved = {scope.new_key(state.stored_key): state for state in states if _is_lasting(state, scope)}
     usable = [key for key, state in saved.items() if not state.collection and window_id(key) is None]
-    used = rng.sample(usable, min(len(usable) // 2, 2 * USED_COUNT))
-    earlier, concurrent = used[::2], used[1::2]
+    used = rng.sample(usable, min(2 * len(usable) // 3, 4 * USED_COUNT))
+    earlier, concurrent, deleted_earlier, deleted_concurrently = (used[start::4] for start in range(4))
 
     # A put may need all replicas.
     target.wait(target.spared_disk)
@@ -185,10 +210,24 @@ def import_beside_a_writer(file: ExportFile, target: Simulation, rng: Random) ->
         call_once(target, _writing(key))
     target.converge()
 
+    epoch = _gc_epoch(target)
+    for key in deleted_earlier:
+        for begin in _deleting(key):
+            call_once(target, begin)
+    deleted = deleted_earlier[:]
+
+    def check_deletes() -> None:
+        """Check that no deleted key has come back, unless its tombstone may have been collected."""
+        for key in deleted if _gc_epoch(target) == epoch else ():
+            if found := {value for value, _ in state_of(target, key, target.time)[0]} - {LIVE}:
+                raise ViolationError("import-keeps-deletes", f"a user has deleted {key!r}, which has {found} now")
+
     target.begin_faults()
     user = Program(target, f"writer.{target.world.events}")
     acknowledged: list[bytes] = []
-    writes = [user.spawn(_write_later(user, key, rng.randrange(30 * MS), acknowledged)) for key in concurrent]
+    actions = [([_writing(key)], partial(acknowledged.append, key)) for key in concurrent]
+    actions += [(_deleting(key), partial(deleted.append, key)) for key in deleted_concurrently]
+    writes = [user.spawn(_call_later(user, calls, rng.randrange(30 * MS), done)) for calls, done in actions]
     process = _start_import(file, target, scope)
     target.world.after(rng.choice([rng.randrange(100 * MS), 5 * SECOND]), process.kill)
     process.wait("imports-work")
@@ -196,11 +235,13 @@ def import_beside_a_writer(file: ExportFile, target: Simulation, rng: Random) ->
     target.wait(lambda: None if all(write.done for write in writes) else "a user writes")
     user.stop()
     target.converge()
+    check_deletes()
     target.wait(target.spared_disk)
     process = _start_import(file, target, scope).wait("imports-work")
     if error := process.error or process.result.failure:
         raise ViolationError("imports-work", f"an import has failed without a fault: {error}")
     target.converge()
+    check_deletes()
 
     for key, state in saved.items():
         found = {value for value, _ in state_of(target, key, target.time)[0]}

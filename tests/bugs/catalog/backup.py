@@ -5,7 +5,7 @@ from typing import Any
 
 from dynafast.sim.bugs.feed import REPORT_W, page_from
 
-from dynafast.client.calls.restore import RestoreCalls
+from dynafast.client.calls.apply import ApplyCalls
 from dynafast.copies import exporting, lanes, mirror, sink, sorting
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.backups import merging, pruning, saving
@@ -19,6 +19,7 @@ from dynafast.core.copies.apply import Applier
 from dynafast.core.copies.page_reads import _Page
 from dynafast.core.membership import member_changes
 from dynafast.errors import RefusedError
+from dynafast.protocol import IF_NO_VALUE
 from dynafast.protocol.standby import ClusterRole
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
 
@@ -46,6 +47,14 @@ def _losing_a_page(resume: Function, file: Any, *given: object) -> object:
     ArchiveReader(file)
     file.truncate()
     return resumed
+
+
+def _keeps_only_values(writer: Any, record: Any) -> bool:
+    return writer.condition is not None and bool(record.shown_at(writer.time))
+
+
+def _as_for_redis(keeps: Function, writer: Any, *given: object) -> object:
+    return keeps(writer._replace(condition=writer.condition and IF_NO_VALUE), *given)
 
 
 def _all_are_deletions(divide: Function, page: object) -> object:
@@ -124,16 +133,14 @@ BUGS = {
         "standby-has-lost-data", instead(ClusterRole, "after_losses", lambda role, _losses: role)
     ),
     # This one raises the error counts of a healthy cluster.
-    "backup-assumes-feed": showing("healthy-serves")("backups-without-a-feed", around(saving, "_begin", _assume_feed)),
+    "backup-assumes-feed": showing("healthy-serves")("backups-without-a-feed", around(saving, "begin", _assume_feed)),
     # The next bugs let a restore or an import lose or change what the user has not asked it to.
     "restore-oldest-state": harm(
         "increments-with-deletions", around(sorting, "merge_runs", lambda merge, runs, *size: merge(runs[::-1], *size))
     ),
     "full-backup-deletes": harm("deletion-in-a-full-backup", instead(merging, "_only_fences", lambda page: page)),
     "expired-value-deletes": harm("saved-value-has-expired", around(sink, "_without_values", _all_are_deletions)),
-    "expired-value-drops-fence": harm(
-        "saved-value-has-expired", around(sink, "_without_values", lambda divide, page: (divide(page)[0], []))
-    ),
+    "expired-value-drops-fence": harm("saved-value-has-expired", instead(sink.ClusterSink, "_raise_fences", skipped())),
     "version-returns": harm(
         "restore-over-a-collected-key", instead(apply_state, "without_used_version", lambda row, *_: row)
     ),
@@ -142,9 +149,17 @@ BUGS = {
     ),
     "restore-beyond-prefix": harm("restore-of-a-prefix", instead(Scope, "chosen", lambda _scope, page: page)),
     "exact-beyond-prefix": harm("restore-of-a-prefix", instead(Scope, "in_target", lambda _scope: Scope())),
-    "import-overwrites": showing("import-keeps-writes")(
-        "import-beside-writes",
-        around(RestoreCalls, "restore_many", lambda run, call, items, **_: run(call, items, origin=None, replace=True)),
+    "import-overwrites": showing("import-keeps-writes", "import-keeps-deletes")(
+        "import-beside-writes", around(ApplyCalls, "new_writer", lambda new, call, *_, **_named: new(call))
+    ),
+    "import-ignores-tombstones": showing("import-keeps-deletes")(
+        "import-beside-writes", instead(apply_state, "keeps_record", _keeps_only_values)
+    ),
+    "import-revives-atomic-keys": showing("import-keeps-deletes")(
+        "import-beside-writes", around(apply_state, "keeps_register", _as_for_redis)
+    ),
+    "import-outranks-deletes": harm(
+        "import-meets-earlier-writes", instead(apply_state, "stamp_of", lambda writer: writer.time)
     ),
     "import-hides-differences": showing("imports-work")(
         "import-beside-writes", instead(sink, "is_same", lambda *_, **_named: True)

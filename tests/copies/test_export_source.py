@@ -1,12 +1,12 @@
-"""An export reads the same rows with PAGE as with SCAN, and uses SCAN only where PAGE cannot do."""
+"""An export reads the same states with PAGE as with SCAN, and uses SCAN only where PAGE cannot do."""
 
 from collections import Counter
 
 import pytest
 
 from dynafast._ext.keys import item_key
-from dynafast.copies import sources
-from dynafast.copies.sources import RowSource
+from dynafast.client.calls.apply import states_in
+from dynafast.copies.sources import ExportSource, StateSource, first_cursor
 from dynafast.core.requests import scan
 from dynafast.errors import UnavailableError
 from dynafast.protocol import ATOMIC_PREFIX, Op
@@ -24,28 +24,38 @@ def filled(**options):
     return cluster
 
 
-def read(cluster, monkeypatch, *, prefix=b"", scans_from=None, skipped=None, lacks=pytest.fail):
-    """Return all rows, and how many requests of each kind they took. It scans from the page *scans_from* on."""
-    ops, rows = Counter(), []
+def source_of(cluster, prefix=b"", skipped=None):
+    described = cluster.ok(cluster.sim.running[0], Op.STATUS, None)["cluster"]
+    return ExportSource(described, first_cursor(described["id"], prefix), 1, skipped)
+
+
+def read(cluster, monkeypatch, *, prefix=b"", scans_from=None, skipped=None, gaps=None):
+    """Return all states, and how many requests of each kind they took. It scans from the page *scans_from* on."""
+    ops, states = Counter(), []
+    now = cluster.sim.running[0].node.coordinator.time
 
     def job():
         pages = 0
         while True:
-            source._has_pages &= pages != scans_from
+            source._scans |= pages == scans_from
             if (page := (yield from source.read())) is None:
                 return
-            rows.extend(page.content)
+            states.extend(states_in(page.content.current(now)))
             pages += 1
 
-    status = cluster.ok(cluster.sim.running[0], Op.STATUS, None)
-    source = RowSource(status["cluster"], prefix, lacks, skipped=skipped)
+    source = source_of(cluster, prefix, skipped)
     with monkeypatch.context() as patched:
         patched.setattr(Program, "sending", lambda _program, request, _address: ops.update([request.op]))
         assert JobProcess(job(), cluster.sim, cluster.sim).wait("test").error is None
-    return sorted(rows), ops
+    if gaps is None:
+        assert source.gaps == []
+    else:
+        gaps += source.gaps
+    live = (one._replace(versions=[v for v in one.versions if not 0 < v.end <= now]) for one in states)
+    return sorted(live), ops
 
 
-def test_pages_and_scans_yield_the_same_rows_and_share_their_cursors(monkeypatch):
+def test_pages_and_scans_yield_the_same_states_and_share_their_cursors(monkeypatch):
     cluster = filled()
     host = cluster.hosts[0]
     for value, options in ((b"first", {}), (b"expires", {"ttl": 500}), (b"lasts", {"ttl": 3_600_000})):
@@ -57,7 +67,7 @@ def test_pages_and_scans_yield_the_same_rows_and_share_their_cursors(monkeypatch
         assert cluster.change(host, key, "set", b"v", **options)[0] == Op.OK
     cluster.wait(1)
     rows, ops = read(cluster, monkeypatch)
-    found = {row.key: ([version.value for version in row.versions], row.fence) for row in rows}
+    found = {row.stored_key: ([version.value for version in row.versions], row.fence) for row in rows}
     assert found == {
         **{key: ([b"v"], 0) for key in (*KEYS, item_key(b"cart", b"item"))},
         b"siblings": ([b"first", b"lasts"], 0),
@@ -65,11 +75,13 @@ def test_pages_and_scans_yield_the_same_rows_and_share_their_cursors(monkeypatch
         ATOMIC_PREFIX + b"lease": ([], 8),
     }
     assert ops[Op.PAGE] > 3
-    assert ops[Op.SCAN] == ops[Op.STATES] == 0
+    assert ops[Op.SCAN] == 0
     for scans_from in (0, 1, 2):
         scanned = read(cluster, monkeypatch, scans_from=scans_from)[0]
         assert [row for row in scanned if row.versions] == [row for row in rows if row.versions]
-    assert read(cluster, monkeypatch, prefix=b"key-1")[0] == [row for row in rows if row.key.startswith(b"key-1")]
+    assert read(cluster, monkeypatch, prefix=b"key-1")[0] == [
+        row for row in rows if row.stored_key.startswith(b"key-1")
+    ]
 
 
 @pytest.mark.parametrize(("w", "scans"), [(1, True), (2, False)])
@@ -77,8 +89,8 @@ def test_an_export_needs_only_a_majority_but_is_incomplete_if_that_may_miss_a_wr
     cluster = filled(w=w)
     cluster.take_down(cluster.hosts[2])
     gaps = []
-    rows, ops = read(cluster, monkeypatch, lacks=gaps.append)
-    assert [row.key for row in rows] == sorted(KEYS)
+    rows, ops = read(cluster, monkeypatch, gaps=gaps)
+    assert [row.stored_key for row in rows] == sorted(KEYS)
     assert bool(ops[Op.SCAN]) is bool(gaps) is scans
 
 
@@ -86,16 +98,16 @@ def test_an_export_does_not_continue_without_the_fences_when_a_majority_is_back(
     def unavailable(*_arguments, **_options):
         raise UnavailableError("two nodes are restarting")
 
-    monkeypatch.setattr(sources, "_rows_of_page", unavailable)
+    monkeypatch.setattr(StateSource, "read", unavailable)
     cluster = filled()
-    source = RowSource(cluster.ok(cluster.hosts[0], Op.STATUS, None)["cluster"], b"", pytest.fail)
+    source = source_of(cluster)
     assert isinstance(JobProcess(source.read(), cluster.sim, cluster.sim).wait("test").error, UnavailableError)
 
 
 def test_one_of_two_replicas_proves_that_there_is_no_atomic_key(monkeypatch):
     cluster = filled(nodes=2, replicas=2, r=1, w=2)
     cluster.take_down(cluster.hosts[1])
-    assert [row.key for row in read(cluster, monkeypatch)[0]] == sorted(KEYS)
+    assert [row.stored_key for row in read(cluster, monkeypatch)[0]] == sorted(KEYS)
 
 
 @pytest.mark.parametrize(
@@ -118,7 +130,7 @@ def test_skipping_saves_each_kind_of_key_that_has_its_quorum(monkeypatch, option
     cluster.rest()
     for lost in cluster.hosts[-down:]:
         cluster.take_down(lost)
-    rows, _ = read(cluster, monkeypatch, skipped=skipped.append)
+    rows, _ = read(cluster, monkeypatch, skipped=skipped.append, gaps=[])
     expected = [*KEYS, item] if readable == "ordinary" else [ATOMIC_PREFIX + key for key in (*KEYS[:10], item)]
-    assert [row.key for row in rows] == sorted(expected)
+    assert [row.stored_key for row in rows] == sorted(expected)
     assert skipped == sorted(set(skipped)) != []
