@@ -44,6 +44,11 @@ async def _top(request: Request) -> Response:
     return JSONResponse(await view.top(prefix), headers={"Cache-Control": "no-store"})
 
 
+async def _limits(request: Request) -> Response:
+    view = await request.app.state.visitors.view(request)
+    return JSONResponse(await view.most_used_limits(), headers={"Cache-Control": "no-store"})
+
+
 async def _metrics(request: Request) -> Response:
     view = await request.app.state.visitors.view(request)
     try:
@@ -114,6 +119,7 @@ def make_app(
             get_route("/key/items", search.items, "key"),
             get_route("/key/value", search.value, "key", "id"),
             get_route("/key/versions", search.versions, "key"),
+            get_route("/limits", _limits),
             get_route("/metrics", _metrics),
             get_route("/ready", _ready),
             get_route("/top", _top, "prefix"),

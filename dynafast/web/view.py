@@ -3,6 +3,7 @@
 All who look at the same time share one collection, so that ten browsers cost a node no more than one.
 """
 
+import heapq
 import math
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -218,14 +219,30 @@ class View:
 
     async def limits(self) -> list[Json]:
         """Return the rows of `Client.limits`; none if the client's region does not respond."""
+        listed = await self._listed_limits()
+        return [] if listed is None else list(listed["limits"])
+
+    async def most_used_limits(self) -> Json:
+        """Return what the dashboard shows of the limits. Its "limits" are None if the region does not respond.
+
+        Raises as `state` does.
+        """
+        await self.state()
+        listed = await self._listed_limits()
+        if listed is None:
+            return {"limits": None}
+        return {
+            "limits": heapq.nlargest(TOP_ROWS, listed["limits"], key=_pressure),
+            "more": max(0, len(listed["limits"]) - TOP_ROWS),
+            "unreached": listed["unreached"],
+            "time": self.client.cluster_time() or time.time(),
+        }
+
+    async def _listed_limits(self) -> Json | None:
         try:
-            listed = await self._fresh(
-                "limits", partial(self.client._run, lambda call: call.limits(timeout=RESPONSE_S))
-            )
+            return await self._fresh("limits", partial(self.client._run, lambda call: call.limits(timeout=RESPONSE_S)))
         except DynafastError:
-            return []
-        rows: list[Json] = listed["limits"]
-        return rows
+            return None
 
     async def _fresh(self, subject: object, collect: Callable[[], Awaitable[Json]]) -> Json:
         """Return a report on a *subject*. All who ask within `FRESH_S` share one."""
@@ -293,6 +310,13 @@ class View:
         if self._state is not None and self._state.ring.version == str(ring["version"]):
             return self._state.ring
         return Ring.read(ring)
+
+
+def _pressure(row: Json) -> tuple[float, float]:
+    """Return how many requests a limit refuses, and the largest share of it that is used."""
+    use = row["use"]
+    shares = ((use[name] or 0) / row[name] for name in ("reads", "writes", "bytes", "stored") if row[name])
+    return use["refused"], max(shares, default=0)
 
 
 def _addresses(members: Iterable[Json]) -> list[str]:

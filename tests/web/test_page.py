@@ -117,6 +117,16 @@ def test_the_prefix_with_large_values_leads_and_can_be_opened(cluster: Cluster, 
     expect(tab.locator("#prefixes-note")).not_to_contain_text("within")
 
 
+def test_a_limit_is_shown_until_it_is_cleared(cluster: Cluster, tab: Page) -> None:
+    with cluster.client(timeout=30) as client:
+        client.set_limit("<i>/13/", writes=200, bytes_per_second=5_000_000, duration=7200)
+        expect(tab.locator("#limits tbody tr > *")).to_have_text(
+            ["<i>/13/", "0 of 200 writes/s, 0 B of 5.0 MB/s, ends in 2 h", "0"], timeout=WAIT_MS
+        )
+        client.clear_limit("<i>/13/")
+    expect(tab.locator("#limits-note")).to_have_text("None are set.", timeout=WAIT_MS)
+
+
 def test_the_items_of_a_key_are_listed(cluster: Cluster, tab: Page, page: str) -> None:
     with cluster.client() as client:
         client.sorted_map(b"basket").put_many({b"milk": b"1", b"<i>tea</i>": b"2"})

@@ -7,7 +7,7 @@ import { chart, duration, elapsed, gained, plus, quantile, rate, size, span, tot
 import { Lookup } from "./lookup.js";
 import { ask } from "./requests.js";
 import { Ring, colour, fill, make } from "./ring.js";
-import { showLoad } from "./tenants.js";
+import { showLimits, showLoad } from "./tenants.js";
 import { showTop } from "./top.js";
 
 const PERIOD_MS = 1000;
@@ -102,6 +102,7 @@ function showCluster(outcome) {
     showBanner("bad", failure.reason[0].toUpperCase() + failure.reason.slice(1), failure.detail);
     showTop(outcome);
     showLoad(outcome);
+    showLimits(outcome);
     if (shown) show(unknown(shown, failure));
     return;
   }
@@ -328,6 +329,10 @@ async function refreshTop() {
   await showLoad(report);
 }
 
+async function refreshLimits() {
+  showLimits(cannotAsk ? { failure: cannotAsk } : await ask("limits"));
+}
+
 async function repeat(step) {
   try {
     await step();
@@ -351,3 +356,4 @@ addEventListener("hashchange", followHash);
 followHash();
 repeat(refreshCluster);
 repeat(refreshTop);
+repeat(refreshLimits);

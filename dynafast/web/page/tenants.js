@@ -1,6 +1,6 @@
-// Shows who causes the load, by prefix and by client.
+// Shows who causes the load, by prefix and by client, and the limits with their use.
 
-import { percent, rate, size } from "./figures.js";
+import { elapsed, percent, rate, size } from "./figures.js";
 import { encodedKey } from "./lookup.js";
 import { ask } from "./requests.js";
 import { fill, make } from "./ring.js";
@@ -58,3 +58,24 @@ $("prefixes-back").addEventListener("click", () => {
   opened.pop();
   showPrefixes();
 });
+
+/** Show the outcome of a request for the limits. */
+export function showLimits({ limits, more, unreached, time }) {
+  fill($("limits").tBodies[0], ...(limits ?? []).map((it) => limitRow(it, time)));
+  if (!limits) return say("limits-note", "Unknown.");
+  const shown = more ? `The ${limits.length} most used of ${limits.length + more}` : "Use and limit";
+  say("limits-note", limits.length ? `${shown}${unreached.length ? `, without ${unreached.join(", ")}` : ""}.` : "None are set.");
+}
+
+const AMOUNTS = { reads: [rate, " reads/s"], writes: [rate, " writes/s"], bytes: [size, "/s"], stored: [size, " stored"] };
+
+function limitRow(it, time) {
+  const parts = Object.entries(AMOUNTS)
+    .filter(([name]) => it[name] !== null)
+    .map(([name, [text, unit]]) => `${it.use[name] === null ? "–" : text(it.use[name])} of ${text(it[name])}${unit}`);
+  if (it.read_only) parts.push("read-only");
+  if (it.full.length) parts.push(`full: ${it.full[0]}${it.full.length > 1 ? ` and ${it.full.length - 1} more` : ""}`);
+  if (it.expires !== null) parts.push(`ends in ${elapsed(Math.max(0, it.expires - time))}`);
+  const refused = make("td", { class: it.use.refused ? "wait" : null }, rate(it.use.refused));
+  return make("tr", {}, head(it.prefix, make("code", {}, it.prefix || "(all)")), ...cells(parts.join(", ")), refused);
+}
