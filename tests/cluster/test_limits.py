@@ -156,7 +156,9 @@ def test_redis_gets_a_plain_error_and_keeps_its_locks(cluster, client):
         lock = port.lock("redis/lock", timeout=60)
         assert lock.acquire(blocking=False)
         exhaust(cluster, client, "redis/")
-        for write in (lambda: port.set("redis/k", 1), lambda: port.eval("redis.call('SET', KEYS[1], 1)", 1, "redis/k")):
+        script = ("redis.call('SET', KEYS[1], 1)", 1, "redis/k")
+        writes = [lambda: port.set("redis/k", 1), lambda: port.eval(*script), port.pipeline().eval(*script).execute]
+        for write in writes:
             with pytest.raises(redis.ResponseError, match=r"THROTTLED redis/ is limited .* retry after") as raised:
                 write()
             assert type(raised.value) is redis.ResponseError

@@ -177,14 +177,14 @@ class BaseCalls(Caller):
         """Do as `_writing_all`, at the pace that the limits on the keys allow."""
         return self._paced(lambda some: self._writing_all(PutResult, some, options), writes)
 
-    def _paced_one[ResponseT](self, begin: Callable[[], Exchange[ResponseT]]) -> Generator[Step, Any, ResponseT]:
+    def _paced_one(self, begin: Callable[[], Exchange[Done]]) -> Generator[Step, Any, Done]:
         """Return the response to one request of a bulk call, or raise its error."""
         with suppress(ThrottledError):
             return (yield from begin())
         [response] = yield from self._paced_together(begin, [()])
         if isinstance(response, DynafastError):
             raise response
-        return cast("ResponseT", response)
+        return cast("Done", response)
 
     def _in_parts[ReadT: (Done, GetResult)](
         self,
@@ -219,7 +219,7 @@ class BaseCalls(Caller):
 
     def _done(self, at: str | None, request: Request, *, effect: bool = False) -> Generator[Step, Any, dict[str, Any]]:
         only = None if at is None else str(parse_address(at.strip().removeprefix(SCHEME)))
-        response: Done = yield from self._paced_one(
+        response = yield from self._paced_one(
             lambda: Exchange(self._core, request, self._deadline, self._owner, effect=effect, only=only)
         )
         if not isinstance(response.result, dict):

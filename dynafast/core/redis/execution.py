@@ -93,12 +93,12 @@ def admit_jobs(gate: Gate, jobs: list[Job]) -> None:
     """Admit commands together, before any of them runs. Raises LimitError."""
     operations = []
     for job in jobs:
-        for key, operation in job.work.operations if isinstance(job.work, Spread) else ():
-            if isinstance(operation, Call):
-                operation.is_admitted = True
-                operations.append((key, script_operation(operation.arguments, writes=operation.mode == "write")))
-            else:
-                operations.append((key, operation))
+        if (call := _call_of(job)) is not None:
+            call.is_admitted = True
+            operation = script_operation(call.arguments, writes=call.mode == "write")
+            operations += [(key, operation) for key in keys_of(job)]
+        elif isinstance(job.work, Spread):
+            operations += job.work.operations
     admit_operations(gate, operations)
 
 

@@ -7,8 +7,8 @@ from dynafast.core.requests.selection import Selection
 from dynafast.sim.bugs.patches import Bug, Function, around, instead
 
 
-def _shrink_to_hosts(page: Function, scans: Scans, connection: object, wanted: Selection) -> object:
-    return page(scans, connection, replace(wanted, need=min(wanted.need, scans.cluster.view.most)))
+def _shrink_to_hosts(page: Function, scans: Scans, connection: object, charge: object, wanted: Selection) -> object:
+    return page(scans, connection, charge, replace(wanted, need=min(wanted.need, scans.cluster.view.most)))
 
 
 def _one_seat(scans: Scans, _partition: int, votes: list[tuple[int, int]]) -> object:
