@@ -13,7 +13,7 @@ RETIRED = [
     (r"(un)?answer(s|ed|ing)?", "response, respond", 427),
     (r"questions?", "request", 2),
     (r"under way", "in flight", 23),
-    (r"folders?", "directory", 248),
+    (r"folders?", "directory", 246),
     (r"damage[ds]?", "corrupt", 30),
     (r"processors?", "core, CPU", 8),
     (r"figures", "metrics", 3),

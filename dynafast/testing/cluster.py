@@ -18,6 +18,7 @@ from dynafast.client.maps.options import Quorums
 from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
 from dynafast.system.files import private
+from dynafast.testing.deadline import Deadline
 from dynafast.testing.disk import LIBRARY, SlowDisk
 from dynafast.testing.network import Group, Network, as_nodes, numbered, place_of
 from dynafast.testing.processes import ClusterError, Gateway, Node, Server, serve_command
@@ -40,7 +41,8 @@ class Cluster:
         r, w: replicas that must respond to a get, and that must store a put; None: a majority of N.
         durability: "group" (a write counts once it is synced to disk) or "interval" (synced once a second).
         options: more arguments of ``dynafast serve``, for all nodes.
-        start_timeout_s: seconds for one node to become ready, and for all nodes to see each other.
+        start_timeout_s: seconds for one node to become ready, and for all nodes to see each other. If a start or a join
+            has made progress meanwhile, the wait is repeated, for ten times as long in all.
         folder: a directory for data and logs, which stays; None: a temporary directory, which is removed at the end.
         keys: whether the nodes use TLS, so that all connections are encrypted and clients need a token.
         network_faults: whether `split` and `delay` work. The nodes then reach each other through a relay process, which
@@ -384,21 +386,24 @@ class Cluster:
         """Return when all running nodes see each other as up, and agree on which nodes serve which partitions.
 
         Raises:
-            ClusterError: that was not so within `start_timeout_s` seconds.
+            ClusterError: that was not so in time: see `start_timeout_s`.
         """
         self._wait("the cluster was not up", self._differs)
 
+    def _deadline(self) -> Deadline:
+        return Deadline(self.folder, self.start_timeout_s)
+
     def _wait(self, failure: str, obstacle: Callable[[Client, list[Node]], str | None]) -> None:
         """Return once ``obstacle(client, running nodes)`` returns None. Raises ClusterError with *failure*."""
-        deadline = time.monotonic() + self.start_timeout_s
+        deadline = self._deadline()
         running = [node for node in self.nodes if node.running]
         with self._client_of([node.address for node in running], timeout=2.0) as client:
             while True:
                 found = obstacle(client, running)
                 if found is None:
                     return
-                if time.monotonic() > deadline:
-                    raise ClusterError(f"{failure} within {self.start_timeout_s:.0f} s: {found}")
+                if not deadline.left_s():
+                    raise ClusterError(f"{failure} {deadline}: {found}")
                 time.sleep(POLL_S)
 
     def tell_reaper(self, line: str) -> None:
@@ -461,16 +466,16 @@ class Cluster:
 
     def _new_node(self, options: Sequence[str], replace: str | None = None) -> Node:
         self._count += 1
-        name = folder = f"n{self._count}"
+        name = directory = f"n{self._count}"
         if replace is not None:
             self.nodes.remove(self._dead(replace))
-            name, folder = replace, f"{replace}-{self._count}"
+            name, directory = replace, f"{replace}-{self._count}"
             options = [*options, "--replace", replace]
         options = self._with_zone(name, options)
         if self._keys:
             options = [*options, *self.keys_of(name)]
         seeds = [part for node in self.nodes if node.address for part in ("--join", node.address)]
-        node = Node(self, name, [*self._common, *options, *seeds], folder=folder)
+        node = Node(self, name, [*self._common, *options, *seeds], folder=directory)
         if self._network is not None:
             node._variables = self._network.variables(node)
         if self._has_fronts:

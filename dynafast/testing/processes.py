@@ -6,7 +6,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Protocol
@@ -14,6 +13,7 @@ from typing import Any, Protocol
 from dynafast.errors import DynafastError
 from dynafast.system.children import python_command
 from dynafast.system.node_python import node_command
+from dynafast.testing.deadline import Deadline
 from dynafast.testing.disk import SlowDisk
 from dynafast.testing.reaper import signals_delayed
 
@@ -36,6 +36,7 @@ class _Owner(Protocol):
     @property
     def folder(self) -> Path: ...
     def tell_reaper(self, line: str) -> None: ...
+    def _deadline(self) -> Deadline: ...
 
 
 class Server:
@@ -126,7 +127,7 @@ class Server:
         process = self._process
         if process is None or process.stdout is None:
             raise ClusterError(f"{self.name} was not started")
-        deadline = time.monotonic() + self._cluster.start_timeout_s
+        deadline = self._cluster._deadline()
         said = b""
         with selectors.DefaultSelector() as selector:
             selector.register(process.stdout, selectors.EVENT_READ)
@@ -138,8 +139,9 @@ class Server:
                         return
                     if line.startswith(b"refused "):
                         return
-                if not selector.select(max(0.0, deadline - time.monotonic())):
-                    raise self._error(f"was not ready within {self._cluster.start_timeout_s:.0f} s")
+                while not selector.select(left_s := deadline.left_s()):
+                    if not left_s:
+                        raise self._error(f"was not ready {deadline}")
                 piece = os.read(process.stdout.fileno(), 4096)
                 if not piece:
                     raise self._error(f"exited with status {process.wait()} before it was ready")

@@ -9,12 +9,14 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from dynafast import Client, testing
 from dynafast.errors import ConfigError
 from dynafast.testing import Cluster, ClusterError
+from dynafast.testing.deadline import Deadline
 from tests.client.server import wait_until
 
 # A node that says it is ready, writes its process id to its log, and does nothing more.
@@ -68,6 +70,20 @@ def test_node_that_is_never_ready_is_an_error(monkeypatch: pytest.MonkeyPatch, f
     pretend(monkeypatch, "import signal; print('starting', flush=True); signal.pause()")
     with pytest.raises(ClusterError, match="n1 was not ready within 0 s"), Cluster(start_timeout_s=0.3):
         pass
+
+
+@pytest.mark.parametrize(("event", "periods"), [("seats.taken", 10), ("peer.unreachable", 1)])
+def test_a_start_is_awaited_while_it_makes_progress_up_to_a_bound(monkeypatch, tmp_path, event, periods):
+    clock = Mock(monotonic=Mock(return_value=0))
+    monkeypatch.setattr("dynafast.testing.deadline.time", clock)
+    (tmp_path / "n2").mkdir()
+    deadline = Deadline(tmp_path, 30)
+    while left_s := deadline.left_s():
+        with (tmp_path / "n2" / "log").open("a") as log:
+            print(f"level=info event={event} count=1", file=log)
+        clock.monotonic.return_value += left_s
+    assert clock.monotonic() == 30 * periods
+    assert str(deadline) == f"within {30 * periods} s"
 
 
 def test_cluster_that_does_not_answer_is_an_error(monkeypatch: pytest.MonkeyPatch, folders: Path) -> None:
