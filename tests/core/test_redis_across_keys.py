@@ -71,3 +71,12 @@ def test_each_transaction_may_have_a_key_of_its_own_and_commands_without_keys():
     for key in "ab":
         lines = ["MULTI", f"MSET {key} 1", "PUBLISH news x", f"EXISTS {key} {key}", "EVAL return 0", "EXEC"]
         assert [ask(pipe, line) for line in lines][-1] == ["OK", 0, 2, None]
+
+
+def test_database_0_of_resp_says_what_works_for_several_keys():
+    pipe = connect(all_atomic=False)
+    assert ask(pipe, "MSETNX a 1 b 2").endswith("pipeline(transaction=False)")
+    assert "pipeline" not in ask(pipe, "INCR a")
+    assert ask(pipe, "MULTI") == "OK"
+    assert ask(pipe, "SET a 1").endswith("pipeline(transaction=False)")
+    assert ask(pipe, "EXEC").endswith("pipeline(transaction=False)")

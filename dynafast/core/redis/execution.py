@@ -26,10 +26,16 @@ PARTS_FIRST = 32  # keys that are requested before the size of their values is k
 PARTS_SIZE = 16 * 1024 * 1024  # bytes of values to request at the same time
 OPERATIONS_MAX = 9_999  # on one key; a change may have one more, which checks the watched key
 
+KEY_BY_KEY = "For several keys, send separate commands, in redis-py with pipeline(transaction=False)"
 
-def needs_atomic(what: str) -> UnsupportedError:
-    """Return the refusal of something that cannot be done where the last write wins."""
-    return UnsupportedError(f"{what} needs atomic keys: {ALTERNATIVE}")
+
+def needs_atomic(what: str, *, spans_keys: bool = False) -> UnsupportedError:
+    """Return the refusal of something that cannot be done where the last write wins.
+
+    *spans_keys*: it may name several keys, for which the other port would refuse it too.
+    """
+    message = f"{what} needs atomic keys: {ALTERNATIVE}"
+    return UnsupportedError(f"{message}. There it must use one key. {KEY_BY_KEY}" if spans_keys else message)
 
 
 def not_atomic(what: str) -> UnsupportedError:

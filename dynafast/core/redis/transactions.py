@@ -29,7 +29,7 @@ def enqueue(session: Session, row: Command, words: Words) -> Plan:
 
 def _add(session: Session, row: Command, words: Words) -> None:
     if not session.connection.atomic:
-        raise needs_atomic("a transaction")
+        raise needs_atomic("a transaction", spans_keys=not session.connection.key_by_key)
     if row.flags & NO_MULTI:
         raise UnsupportedError(f"'{row.name.decode().lower()}' cannot be part of a transaction")
     if session.connection.multi_failed:
