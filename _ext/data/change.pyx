@@ -3,7 +3,7 @@
 What becomes of it is decided in ``_ext/data/atomic.pyx``.
 """
 
-from dynafast.protocol.limits import TIMEOUT_MAX_MS, TTL_MAX_MS, VALUE_MAX
+from dynafast.protocol.limits import TIMEOUT_MAX_MS, TTL_MAX_MS
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.string cimport memcmp, memcpy, strlen
@@ -37,7 +37,6 @@ cdef enum:
 cdef const char *_ACTIONS[ACTIONS]          # as they travel, in the order of `Action`
 _ACTIONS[:] = [b"get", b"set", b"delete", b"add", b"expire", b"run"]
 
-cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
 cdef uint64_t _TIMEOUT_MAX_MS = TIMEOUT_MAX_MS
 cdef uint64_t _TTL_MAX_MS = TTL_MAX_MS
 
@@ -121,9 +120,10 @@ cdef class Change:
         problem[0] = b"CHANGE must be [7, id, key, action, argument, write id, options]"
         if not self._read_action(c):
             return False
-        problem[0] = b"invalid argument or write id for this action"
+        problem[0] = b"the argument must be bytes for set, an integer for add, 1 to 10000 commands for run, else null"
         if not self._read_argument(c):
             return False
+        problem[0] = b"the write id must be a byte string of 16 bytes. It is null for get, and may be null for run"
         if read_null(c):
             if self.action != READ and self.action != RUN:
                 return False
@@ -164,7 +164,7 @@ cdef class Change:
         cdef const uint8_t *value
         cdef Py_ssize_t size
         if self.action == SET:
-            if not read_bytes(c, &value, &size) or size > _VALUE_MAX:
+            if not read_bytes(c, &value, &size):
                 return False
             self.argument = PyBytes_FromStringAndSize(<const char *>value, size)
             return True

@@ -52,8 +52,8 @@ cdef bint _parse_put(Connection conn, Cursor *c, uint64_t id, Problem *why) exce
         return False
     if not read_null(c) and not read_bytes(c, &value, &size):
         return _bad(why, b"the value must be a byte string, or null to delete")
-    if size > _VALUE_MAX:
-        return _reject(why, b"too-large", b"the value must have at most 8388608 bytes")
+    if not _check_value_size(size, why):
+        return False
     if not read_null(c) and not read_bytes(c, &context, &context_size):
         return _bad(why, b"the context must be a byte string or null")
     if context_size > CONTEXT_MAX:
@@ -128,6 +128,12 @@ cdef bint _parse_replace(Connection conn, Cursor *c, uint64_t id, Problem *why) 
     return True
 
 
+cdef inline bint _check_value_size(Py_ssize_t size, Problem *why) noexcept:
+    if size > _VALUE_MAX:
+        return _reject(why, b"too-large", b"the value must have at most 8388608 bytes")
+    return True
+
+
 cdef bint _parse_change(Connection conn, Cursor *c, int op, uint64_t id, Problem *why) except -1:
     cdef const uint8_t *key
     cdef Py_ssize_t size
@@ -136,6 +142,8 @@ cdef bint _parse_change(Connection conn, Cursor *c, int op, uint64_t id, Problem
         return False
     why.code = b"bad-request"
     if not (change.read(c, &why.text) if op == CHANGE else change.read_for_update(c, &why.text)):
+        return False
+    if type(change.argument) is bytes and not _check_value_size(change.size(), why):
         return False
     change.timeout_ms = _admit_within(conn, id, change.timeout_ms or DEFAULT_TIMEOUT_MS)
     if change.timeout_ms:

@@ -14,7 +14,7 @@ from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import note, print_json, print_text
 from dynafast.cli.pasting import cluster_command
 from dynafast.cli.waiting import CHANGE_S, PAUSE_S, TELL_S, poll
-from dynafast.text.advice import Blank
+from dynafast.text.advice import IF_SILENT, Blank
 from dynafast.web.outages import join_command
 
 # The members claim vacant seats after 15 s. If they then claim none for so long, something needs an operator.
@@ -101,7 +101,7 @@ def _await_open(client: Client, name: str, first: str | None, timeout: float) ->
 
 def _obstacle(report: dict[str, Any]) -> str:
     if report["down"]:
-        return f"all members must agree, so start, replace or remove {', '.join(report['down'])}"
+        return f"all members must agree, and {report['down'][0]} is not responding. {IF_SILENT}"
     return f"the members have yet to claim {report['vacant']:,} new seats"
 
 

@@ -10,6 +10,9 @@ from dynafast.protocol import Op
 # In zsh, a word that begins with an equals sign names a program.
 _PLAIN_WORD = re.compile(r"[\w@%+:,./-][\w@%+=:,./-]*", re.ASCII)
 
+# One node cannot tell why another is silent, so only ``status`` advises replacing or removing a member.
+IF_SILENT = "It may be busy, cut off or down. If that lasts, dynafast status says what to do"
+
 _RETRY = "Retry when more nodes are up"
 _STALE = "the read may then miss acknowledged writes"
 _UNSEEN = "until the other replicas have the write, reads may miss it"
@@ -60,7 +63,8 @@ def lacks_own_replica(details: Mapping[str, Any]) -> bool:
 def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
     """Return the advice for a request that has failed with *error*; none if its quorum is not the caller's choice."""
     if op == Op.CHANGE or options.get("atomic"):
-        return f"{_RETRY}: atomic keys need a majority of their replicas, and have no lower quorum"
+        first = "Retry when the members have finished their change" if error.details.get("moving") else _RETRY
+        return f"{first}: atomic keys need a majority of their replicas, and have no lower quorum"
     if op not in (Op.GET, Op.PUT, Op.RANGE, Op.SCAN):
         return ""
     names, cost = (("w", "pw", "dw"), _UNSEEN) if op == Op.PUT else (("r", "pr"), _STALE)

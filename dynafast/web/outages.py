@@ -39,6 +39,11 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
             warning += f" at {dead[0]['address']}, and is still joining. If it runs, check its --listen and --advertise"
         if not all("replaceable" in node for node in dead):
             yield f"{warning}. The other nodes do not consider it down."
+        elif witness := _witness(dead, members):
+            yield (
+                f"{warning}. But {witness['name']} reaches more hosts, so a link may be broken. Check the network, "
+                f"and compare: {_asking(['dynafast', 'status'], witness['address'], access)}"
+            )
         elif not any(map(has_joined, dead)):
             yield f"{warning}. Otherwise remove it: {_removal(name, seed, access)}"
         elif all(node["replaceable"] for node in dead):
@@ -65,10 +70,20 @@ def _serving(options: list[object], seed: str, access: Collection[str]) -> str:
 
 
 def _removal(name: str, seed: str, access: Collection[str], *flags: str) -> str:
-    words = ["dynafast", "remove", name, *flags, "--at"]
+    return _asking(["dynafast", "remove", name, *flags], seed, access)
+
+
+def _asking(words: list[str], address: str, access: Collection[str]) -> str:
+    """Return the command *words*, with the options that send it to the node at *address*."""
     if "certs" in access:
-        return command_line(*words, SCHEME + seed, "--ca", Blank("<FILE>"), "--token", Blank("<TOKEN>"))
-    return command_line(*words, seed)
+        return command_line(*words, "--at", SCHEME + address, "--ca", Blank("<FILE>"), "--token", Blank("<TOKEN>"))
+    return command_line(*words, "--at", address)
+
+
+def _witness(dead: Sequence[Member], members: Sequence[Member]) -> Member | None:
+    """Return a live member that may still reach the nodes of an outage, or None."""
+    names = {node.get("witness") for node in dead}
+    return next((member for member in members if member["alive"] and member["name"] in names), None)
 
 
 def _outages(members: Sequence[Member]) -> Iterator[tuple[str, str, list[Member], list[object]]]:

@@ -37,7 +37,8 @@ def test_an_addition_that_stalls_ends_and_names_what_it_waits_for(node, run, mon
     responding(node, monkeypatch, Op.ADD_REGION, report)
     done = run("regions", "add", "us", "--first", "eu")
     assert done.status == 4
-    assert "start, replace or remove n2. Run this again" in done.err
+    assert "n2 is not responding. It may be busy, cut off or down" in done.err
+    assert "Run this again" in done.err
     assert [item[4] for item in node.requests(Op.ADD_REGION)].count(False) == 1
 
 

@@ -12,6 +12,8 @@ from dynafast.core.health.readiness import Readiness
 from dynafast.core.redis import draining
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.protocol.limits import VALUE_MAX
+from dynafast.web.outages import outage_warnings
 from tests.core.harness import MS, Cluster, ColdStore
 from tests.core.redis import RedisPipe
 from tests.core.requests import outsiders
@@ -310,6 +312,21 @@ def test_one_broken_link_moves_no_client():
     assert [master(member) for member in cluster.members] == [0, 1, 2]
 
 
+def test_status_advises_a_replacement_only_if_no_peer_may_reach_the_node():
+    cluster = with_ports(3)
+    third = cluster.members[2]
+    cut(cluster, 0, [1])
+    run_ms(cluster, 8_000)
+    for end in (0, 1):
+        [warning] = outage_warnings(status(cluster, end)["members"], [])
+        assert f"But {third.name} reaches more hosts" in warning
+        assert warning.endswith(f"dynafast status --at {third.node.cluster.own.address}")
+    pause(cluster, cluster.members[1])
+    run_ms(cluster, 5_000)
+    [warning] = outage_warnings(status(cluster)["members"], [])
+    assert "--replace" in warning
+
+
 def test_sentinel_and_role_name_the_host_of_the_redis_port_but_not_the_loopback_of_another_machine():
     cluster = with_ports(3)
     sick, local, public = sorted(cluster.members, key=lambda member: member.node.cluster.own.id)
@@ -526,6 +543,14 @@ def test_replicas_and_relays_say_how_many_replicas_are_up():
     assert {response[3] for response in responses if response[0] == Op.ERROR} == {
         "a majority of the replicas cannot be reached: 1 of 3 is up"
     }
+
+
+def test_an_atomic_value_that_is_too_large_is_refused_as_an_ordinary_one_is():
+    client = Cluster(1).client(0)
+    refusal = client.ask(Op.CHANGE, b"k", "set", bytes(VALUE_MAX + 1), bytes(16), {})
+    assert refusal[2:4] == ["too-large", f"the value must have at most {VALUE_MAX} bytes"]
+    assert "the write id must" in client.ask(Op.CHANGE, b"k", "set", b"v", b"short", {})[3]
+    assert "the argument must" in client.ask(Op.CHANGE, b"k", "add", b"v", bytes(16), {})[3]
 
 
 def test_redis_reads_of_atomic_keys_count_as_reads():

@@ -129,6 +129,8 @@ def test_the_removal_of_the_last_voter_needs_its_own_confirmation():
     assert operator.ask(Op.REMOVE, eu[2].name, True)[2] == "would-fail-over"
     assert increment(us[0]) == "unavailable"
     assert operator.ask(Op.FAILOVER, eu[2].name)[0] == Op.OK
+    refusal = operator.ask(Op.CHANGE, b"key", "get", None, None, {"timeout": 1})
+    assert "a failover or a change of members is not finished" in refusal[3]
     rest(cluster)
     assert voters_of(us[0]) == names(us)
     assert us[0].node.cluster.membership.losses

@@ -26,6 +26,7 @@ from dynafast.core.health.alarms import Alarms
 from dynafast.core.health.outliers import Outliers
 from dynafast.protocol import Status
 from dynafast.protocol.address import Address, host_of, is_loopback
+from dynafast.protocol.limits import SUSPICION_MAX_MS
 from dynafast.protocol.messages import HealthReport
 
 CHECK_NS = 500_000_000
@@ -33,6 +34,8 @@ LASTING_NS = 2_000_000_000  # a node steps down once a fault has lasted this lon
 RETURN_NS = 10_000_000_000  # and returns after this long without one, so that a flapping link attracts no clients
 RELAY_NS = 5_000_000_000  # writes are relayed for this long after the store has last refused one
 BAD_LINKS_MIN = 2  # one broken or slow link is the fault of neither end
+# So long after a member has died, every peer has noticed it, and has said so in a heartbeat.
+NOTICED_NS = 2 * SUSPICION_MAX_MS * 1_000_000
 REDIS_SETTINGS = ("redis", "resp")
 
 
@@ -107,6 +110,24 @@ class HealthMonitor(BackgroundTask):
         """Return how many hosts a peer has said that it reaches. One that has not said so counts only its own."""
         report = self._reports.get(peer.id)
         return 1 if report is None else report.hosts
+
+    def witness(self, silent: Peer) -> Peer | None:
+        """Return a peer that may still reach the host of a member that this node does not reach, or None.
+
+        Reports only count hosts. So this is a peer that has reached more of them than this node, well after this node
+        last heard the member.
+        """
+        peers = self.cluster.peers
+        members = self.cluster.members()
+        reached = {entry.host for entry in members if self._is_usable(entry.id)}
+        if self.cluster.membership.entries[silent.id].host in reached:
+            return None
+        for entry in members:
+            peer = peers[entry.id]
+            is_recent = peer.usable and peer.heard_ns - silent.heard_ns > NOTICED_NS
+            if is_recent and self.hosts_reached_by(peer) > len(reached):
+                return peer
+        return None
 
     def redis_ports(self) -> dict[str, int]:
         """Return the ports on which this node listens for Redis clients, by the names of their settings."""

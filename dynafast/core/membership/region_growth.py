@@ -24,6 +24,7 @@ from dynafast.core.membership.gossip import Gossip
 from dynafast.errors import BadRequestError, RefusedError, StoreError
 from dynafast.protocol import Status, is_label, messages
 from dynafast.protocol.limits import REGIONS_MAX_COUNT, SEATS_MAX_COUNT
+from dynafast.text.advice import IF_SILENT
 from dynafast.text.hosts import overlap_of_regions
 
 RESPONSE_MS = 3_000
@@ -80,7 +81,7 @@ class RegionGrowth(RequestHandler):
             raise RefusedError(f"{cluster.own.name} is not serving: ask another node", code="starting")
         for peer in cluster.view.peers:
             if not peer.usable:
-                message = f"{peer.name} is not responding, and all members must agree: start, replace or remove it"
+                message = f"all members must agree, so try again once {peer.name} responds. {IF_SILENT}"
                 raise RefusedError(message, {"name": peer.name}, code="unreachable")
 
     def _add(self, grown: ClusterFacts, name: str) -> Generator[Step, Any, object]:

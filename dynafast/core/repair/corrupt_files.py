@@ -29,6 +29,7 @@ from dynafast.core.repair.sync import push
 from dynafast.errors import CorruptRecordError, DynafastError
 from dynafast.protocol import messages
 from dynafast.storage.interface import Batch, CorruptFile, Family, partition_range, walk
+from dynafast.text.advice import IF_SILENT
 
 LOOK_NS = 200_000_000
 RETRY_NS = 2_000_000_000
@@ -189,7 +190,7 @@ class FileRepair(BackgroundTask):
         others = self._others(partition)
         away = [peer.name for peer in others if not peer.usable]
         if away:
-            return f"{away[0]} is not responding. Start, replace or remove it"
+            return f"{away[0]} is not responding. {IF_SILENT}"
         return None if others else LAST_COPY.format(partition)
 
     def _share(self, peer: Peer, partition: int) -> Conversation:
