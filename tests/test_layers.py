@@ -363,6 +363,8 @@ def test_native_modules_import_only_base_and_each_other_downwards(name: str) -> 
     allowed = base | store if name.removeprefix("data/") in REPLICA else base
     if name.startswith("request/"):
         allowed = allowed | {"dynafast._ext.request"}  # for the rules that are in Python
+    if name == "request/coordinator":
+        allowed |= {"dynafast._ext.request.activity"}  # for a subclass that its header does not declare
     assert {used for used in names.imports if used.startswith("dynafast")} <= allowed
     rooms = list(NATIVE_ROOMS)
     own = rooms.index(name.rpartition("/")[0])

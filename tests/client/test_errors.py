@@ -20,6 +20,8 @@ def example(kind: type[DynafastError]) -> DynafastError:
         return kind([b"one", b"two", b"three"])
     if issubclass(kind, BulkError):
         return kind({b"cart": example(RefusedError)}, tried_all=False)
+    if issubclass(kind, errors.IncompleteChangeError):
+        return kind({"n3": "does not respond"})
     if issubclass(kind, DecodeError):
         return kind("no JSON", "cart/ada", "milk")
     if issubclass(kind, RequestError):
