@@ -159,7 +159,7 @@ cdef class Run:
         if kind is Read or kind is ReadRange:
             self.waiting = self.scheduler.start_call(self._read, self._responded)
         elif kind is Write:
-            self.waiting = self.scheduler.start_call(self._write, self._responded, len(step.value or b""))
+            self.waiting = self.scheduler.start_call(self._write, self._responded, len(step.value or b"") or 1)
         elif kind is InTurn:
             if step.address not in self.turns.holders:
                 return self.enter()

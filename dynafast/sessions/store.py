@@ -8,6 +8,7 @@ from typing import cast
 from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.aio import AsyncClient
 from dynafast.client.blocking import Client
+from dynafast.client.calls.bulk import WRITE_SIZE
 from dynafast.errors import ConfigError
 from dynafast.sessions.ids import ID_FORM
 from dynafast.sessions.records import Steps
@@ -51,7 +52,7 @@ class BaseSessions[ClientT: Client | AsyncClient, Result]:
 
     def load(self, id: str | None) -> Result:
         """Read the session that a cookie names. An error is never reported as a missing session."""
-        return self._run(lambda rules: rules.load(id))
+        return self._run(lambda rules: rules.load(id), size=0)
 
     def create(self, data: bytes, ttl: Seconds, *, id: str | None = None, anonymous: bool = False) -> Result:
         """Start a session that expires after *ttl*. An *id* of your own must be secret, and never used before.
@@ -116,9 +117,9 @@ class BaseSessions[ClientT: Client | AsyncClient, Result]:
             warnings.warn("a session will expire earlier than requested: raise the lifetime of sessions", stacklevel=3)
         return ttl_ms
 
-    def _run(self, begin: Callable[[Rules], Steps[Session]]) -> Result:
+    def _run(self, begin: Callable[[Rules], Steps[Session]], size: int = WRITE_SIZE) -> Result:
         client = self._client._tuned(self._client._defaults, resolver=None)
-        return cast(Result, client._run(lambda call: begin(Rules(call, self._prefix, self._lifetime_ms))))
+        return cast(Result, client._run(lambda call: begin(Rules(call, self._prefix, self._lifetime_ms)), size=size))
 
 
 class Sessions(BaseSessions[Client, Session]):
