@@ -117,6 +117,7 @@ cdef class RequestBudget:
     cdef Py_ssize_t finished        # units since then
     cdef object marks               # deque of (`begun`, time) at those ticks whose work has not all finished
     cdef int64_t delay_ns           # how long work has been seen to stay in flight; the longest of the present surge
+    cdef object window              # bounds what heavy clients have in flight; see connection_window.pxi
     cdef bint admits(self, Connection conn, int64_t timeout_ms) except -1
     cdef bint is_full(self, Connection conn, int64_t patience_ns) noexcept
     cdef bint hold_back(self, Connection conn, list queue) except -1
@@ -232,6 +233,7 @@ cdef class MemoryAccount:
     cdef BulkLane lane              # None: it is empty
     cdef bint waits                 # the `RequestBudget` holds its next request back
     cdef uint64_t served            # its place in that budget's order of turns
+    cdef int64_t heavy_ns           # when it last had much in flight, or a backlog; 0: never
     cdef object inbox               # deque of (input that arrived while it was `full`, when); None: it never had any
     cdef readonly Py_ssize_t inbox_bytes
     cdef int64_t arrived_ns         # of the input that is being handled, if it has waited; else 0

@@ -52,6 +52,7 @@ __all__ = [
 ]
 
 include "connection_budget.pxi"     # when a client's request begins
+include "connection_window.pxi"     # how much a heavy client may have in flight beside a light one
 include "connection_lanes.pxi"      # small messages pass large ones
 include "connection_memory.pxi"     # backpressure
 include "connection_handler.pxi"    # the interface to the request path

@@ -57,6 +57,7 @@ cdef class RequestBudget:
         self.allowance_min, self.in_flight_min = ALLOWANCE_MIN, IN_FLIGHT_MIN
         self.waiting, self.parked = [], []
         self.marks = deque()
+        self.window = _Window()
         self.virtual = QUANTUM
 
     # ---- one request
@@ -68,6 +69,8 @@ cdef class RequestBudget:
         if self.left <= 0 or (self.waiting and conn.served >= self.virtual + QUANTUM):
             reached("request-waits-for-its-turn")
             return self.hold_back(conn, self.waiting)
+        if (<_Window>self.window).holds_back(conn, self):
+            return self.hold_back(conn, self.parked)
         if conn.admitted >= FEW and self.is_full(conn, timeout_ms * 500_000):
             return self.hold_back(conn, self.parked)
         return True
@@ -150,6 +153,7 @@ cdef class RequestBudget:
                 conn.touch()                # the shell may read from it again
         if not (self.waiting or self.parked):
             self.surge_ns = 0
+        (<_Window>self.window).follow(self, now_ns)
         return 0
 
     cdef void adapt(self, int64_t took_ns) noexcept:
@@ -166,6 +170,7 @@ cdef class RequestBudget:
         self.rate = (self.rate * RATE_NS + self.finished) / (RATE_NS + now_ns - self.rated_ns)
         self.finished, self.rated_ns = 0, now_ns
         self.freed = len(self.parked)
+        (<_Window>self.window).follow(self, now_ns)
         return 0
 
     cdef int64_t age_in_flight(self, int64_t now_ns) except -1:
