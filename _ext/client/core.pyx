@@ -436,7 +436,7 @@ cdef class Core:
         """Whether a node is silent, and its peers suspect it too. Only then do they take over its updates."""
         if not self.is_silent(address):
             return False
-        if self.ring is not None and address in self.ring.dead:
+        if self.ring is not None and address in self.ring.dead and _has_ring_of_this_fault(self, self.links[address]):
             return True
         self.suspect, self.ring_stale = address, True
         if not _ask_witness_for_ring(self, self.links[address]):

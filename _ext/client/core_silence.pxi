@@ -198,6 +198,13 @@ cdef list _unresponsive(Core core, double since):
     return addresses
 
 
+cdef bint _has_ring_of_this_fault(Core core, Link link) except -1:
+    """Whether the ring was read since *link* last worked. An older one may tell of a fault that has ended since."""
+    if link.cut_off:
+        return core.ring_read_at >= link.isolation.since
+    return link.state != OPEN or core.ring_read_at >= link.heard_at
+
+
 cdef bint _ask_witness_for_ring(Core core, Link link) except -1:
     """Read the ring from the witness of a silent *link*. Return False if it has none that is still connected.
 

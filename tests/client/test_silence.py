@@ -140,6 +140,20 @@ def test_an_update_is_not_handed_to_a_home_that_has_failed_its_read(world):
     assert ["repeat" in request[-1] for request in world[1].requests(PUT)] == [False]
 
 
+def test_an_update_does_not_leave_its_home_for_the_suspicion_of_an_earlier_freeze(world):
+    for node in world.nodes.values():
+        node.dead.add(world.addresses[0])
+    stall(world, 0.5)
+    world.update(lambda _: b"v", b"new")
+    assert world.core.ring.dead == {world.addresses[0]}
+    for node in world.nodes.values():
+        node.dead.clear()
+    world.settle(1)
+    before = asked(world, PUT)
+    world.update(lambda _: stall(world, 0.3) or b"w", b"new")
+    assert asked(world, PUT)[1:] == before[1:]
+
+
 def test_nodes_of_the_last_release_get_no_reach(world):
     delay(world, 1, 0.001, 0.001)
     world.update(lambda _: b"v", b"new")

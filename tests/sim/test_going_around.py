@@ -191,7 +191,7 @@ def test_a_lane_does_not_restart_if_the_read_may_have_missed_its_last_put():
 
 
 @pytest.mark.parametrize("fault", [FROZEN, CUT_FROM_PEERS])
-@pytest.mark.parametrize("existing", [False])
+@pytest.mark.parametrize("existing", [False, True])
 def test_the_feed_passes_a_faulty_machine(fault, existing):
     stage = Stage(**FeedCluster.OPTIONS | {"nodes": 3})
     keys = set(stage.fill(8, prefix=KEY))
