@@ -152,3 +152,18 @@ def test_a_request_that_a_live_peer_ignores_still_times_out():
     cluster.run_until(lambda: answers.done, limit_ms=3000)
     assert "did not respond in time" in str(answers.error)
     assert cluster.now_ns - start_ns >= 2000 * MS
+
+
+def test_only_a_message_that_holds_up_responses_explains_a_silence():
+    cluster = NarrowCluster(3, seed=1)
+    near, far, _ = cluster.members
+    progress, peer = near.node.runner.progress, peer_of(near, far)
+    for _ in range(3):
+        progress.note_moved(peer, peer.heard_ns + 1)
+        run_ms(cluster, 2000)
+    assert not progress.holds_up_responses(peer, near.node.runner.now_ns)
+
+    cluster.narrow.add(far.name)
+    put(cluster.client(0), keys_at_home(near, 1)[0], bytes(LARGE))
+    run_ms(cluster, 1000)
+    assert progress.holds_up_responses(peer, near.node.runner.now_ns)

@@ -43,11 +43,13 @@ class Flow:
 
     Attributes:
         moved_ns: when a part of a long message last arrived, at either end.
+        held_ns: when that last happened twice without a response in between.
         echoed_ns: the send time of the last heartbeat to which the peer has responded.
         pauses_gc: whether that response said that the peer is moving records over a narrow link.
     """
 
     moved_ns: int = 0
+    held_ns: int = 0
     echoed_ns: int = 0
     pauses_gc: bool = False
 
@@ -95,9 +97,16 @@ class LinkProgress:
                 continue
             seen.moved_ns = now_ns
             if connection.role == "link":
-                self.flows[connection.peer.id].moved_ns = now_ns
+                self.note_moved(connection.peer, now_ns)
             else:
                 connection.request(Op.OK, 0, [None])
+
+    def note_moved(self, peer: Peer, now_ns: int) -> None:
+        """Note that a part of a long message to or from *peer* has arrived."""
+        flow = self.flows[peer.id]
+        if flow.moved_ns > peer.heard_ns:
+            flow.held_ns = now_ns
+        flow.moved_ns = now_ns
 
     def moved_ns(self, connection: Connection) -> int:
         """Return when a part of a long message last arrived through *connection*; 0: never."""
@@ -111,6 +120,14 @@ class LinkProgress:
         """Whether messages to or from *peer* have lately taken a noticeable time to arrive."""
         moved_ns = self.flows[peer.id].moved_ns
         return moved_ns > 0 and now_ns - moved_ns < NARROW_NS
+
+    def holds_up_responses(self, peer: Peer, now_ns: int) -> bool:
+        """Whether a long message has lately kept all responses of *peer* waiting, so that its silence proves nothing.
+
+        `is_narrow` is too weak for that. One look can catch a message half-way on the fastest link.
+        """
+        held_ns = self.flows[peer.id].held_ns
+        return held_ns > 0 and now_ns - held_ns < NARROW_NS
 
     def can_spare(self, peer: Peer) -> bool:
         """Whether every key has its usual quorums without the host of *peer*."""

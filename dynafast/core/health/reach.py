@@ -68,8 +68,8 @@ class Reach(RequestHandler):
         """Whether the response is yes anyway. On a narrow link, a PING would wait behind a message that is moving."""
         if name is not None:
             return any(peer.me for peer in members)
-        is_narrow = self.runner.progress.is_narrow
-        return not members or any(peer.usable and is_narrow(peer, self.runner.now_ns) for peer in members)
+        is_held_up = self.runner.progress.holds_up_responses
+        return not members or any(peer.usable and is_held_up(peer, self.runner.now_ns) for peer in members)
 
 
 def _best_of_each_host(members: list[Peer]) -> list[Peer]:

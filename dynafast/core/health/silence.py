@@ -124,7 +124,7 @@ class Silence(BackgroundTask):
     def _may_skip(self, peer: Peer) -> bool:
         """Whether the others can serve without *peer*, and no long message on a narrow link explains its silence."""
         progress = self.runner.progress
-        return progress.can_spare(peer) and not progress.is_narrow(peer, self.runner.now_ns)
+        return progress.can_spare(peer) and not progress.holds_up_responses(peer, self.runner.now_ns)
 
     def _ask_witness(self, peer: Peer, check: _Check, now_ns: int) -> None:
         others = [other for other in self.cluster.view.peers if other.usable and not other.me and other is not peer]
