@@ -62,7 +62,7 @@ LOG_EVERY_S = 30
 # Modules by optimisation level, from the profile of `python -m bench instructions`. All others get -O1, which compiles
 # in little more than half the time of -O2; -Og saves another third.
 LEVELS = {
-    "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
+    "-O3": {"cache", "connection", "gate", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
     "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "shared", "values"}  # loops over bytes
     | {"seat_rows"}  # loops over all seats of a node, for each handover
     | {"dots", "homes", "messages", "put", "relay", "replication", "routing", "write"}  # the coordinator of a write
@@ -70,7 +70,7 @@ LEVELS = {
     | {"atomic", "register"}  # of a Redis command
     | {"counting", "get", "records", "table"}  # and of a read
     | {"page", "range_options", "ranges", "scanning", "slices"}  # and of a range
-    | {"clock", "coordinator", "gate", "keys", "pools", "reactor", "view"},  # every request passes through these
+    | {"clock", "coordinator", "keys", "pools", "reactor", "view"},  # every request passes through these
     "-Og": {"hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
@@ -116,6 +116,7 @@ WITHOUT_NONECHECK = {
     "request.routing",
     "request.table",
     "request.view",
+    "wire.gate",
 }
 
 

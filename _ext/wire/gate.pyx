@@ -18,6 +18,7 @@ from dynafast.protocol.tables import is_in_shard
 from dynafast.text.wording import key_text, size_text
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from libc.string cimport memchr, memcmp, memset
 
 cimport cython
@@ -61,6 +62,7 @@ cdef struct Match:
     const uint8_t *name
     void *rules[MEASURES]
     Py_ssize_t lengths[MEASURES]
+    void *tenants[RATES]            # see `_find_tenants`
 
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef bytes _DATABASE = DATABASE_PREFIX
@@ -90,6 +92,8 @@ cdef class Tenant:
 
     cdef void drain(self, int64_t now_ns) noexcept:
         cdef int rate
+        if now_ns == self.drained_ns:
+            return
         for rate in range(RATES):
             self.backlog_ns[rate] = max(0.0, self.backlog_ns[rate] - (now_ns - self.drained_ns))
         self.drained_ns = now_ns
@@ -123,6 +127,7 @@ cdef class PrefixRule:
     cdef double[RATES] unit_ns      # the time for which a rate pays one unit
     cdef uint64_t since             # the timestamp at which this node got the limit
     cdef dict tenants
+    cdef Tenant only                # the one of those, if the pattern has no wildcard; else None
     cdef int64_t[COUNTERS] total
 
     def __init__(self, bytes pattern not None, limit, uint64_t since):
@@ -243,12 +248,14 @@ cdef class Gate:
         cdef bytes key
         for key, reads, writes, _ in costs:
             if _find(self, key, False, &match):
+                _find_tenants(self, &match)
                 refusal = _blocked(self, &match) if writes else None
                 refusal = refusal or _throttled(self, &match, reads, writes, is_bulk)
                 if refusal is not None:
                     return refusal
         for key, reads, writes, size in costs:
             if _find(self, key, False, &match):
+                _find_tenants(self, &match)
                 _charge(self, &match, reads, writes, size, is_bulk)
         return None
 
@@ -256,6 +263,7 @@ cdef class Gate:
         """Count work for a stored key or prefix. Negative numbers take back what was counted."""
         cdef Match match
         if _find(self, key, False, &match):
+            _find_tenants(self, &match)
             _charge(self, &match, reads, writes, size, is_bulk=False)
 
     def page_count(self, bytes prefix not None):
@@ -314,6 +322,7 @@ cdef class Gate:
             for tenant in list(rule.tenants.values()):
                 if not tenant.end_window(now_ns, seconds):
                     del rule.tenants[tenant.name]
+                    rule.only = None
                     self.tracked -= rule.end != 0
 
 
@@ -396,7 +405,7 @@ cdef Py_ssize_t _user_name(bytes key, bint atomic, const uint8_t **name) except 
 cdef bint _find(Gate gate, bytes key, bint atomic, Match *match) except -1:
     """Find the rules of a stored key, or of the prefix of a scan. Return whether it has any."""
     cdef const uint8_t *name = <const uint8_t *>PyBytes_AS_STRING(key)
-    cdef Py_ssize_t size = PyBytes_GET_SIZE(key), depth = 0
+    cdef Py_ssize_t size = PyBytes_GET_SIZE(key), depth = 0, i
     cdef void *branch = <void *>gate.root
     cdef const char *labels
     cdef const char *label
@@ -407,16 +416,19 @@ cdef bint _find(Gate gate, bytes key, bint atomic, Match *match) except -1:
     match.name = name
     while True:
         if (<Branch>branch).rules is not None:
-            for rule in (<Branch>branch).rules:
-                is_found |= _offer(match, <PrefixRule>rule, depth, size)
+            for i in range(PyList_GET_SIZE((<Branch>branch).rules)):
+                is_found |= _offer(match, <PrefixRule>PyList_GET_ITEM((<Branch>branch).rules, i), depth, size)
         if depth == size:
             return is_found
         labels = PyBytes_AS_STRING((<Branch>branch).labels)
-        label = <const char *>memchr(labels, name[depth], PyBytes_GET_SIZE((<Branch>branch).labels))
+        # Most branches have one child. The labels end with a zero byte, which no pattern has.
+        if name[depth] and name[depth] == <uint8_t>labels[0]:
+            label = labels
+        else:
+            label = <const char *>memchr(labels, name[depth], PyBytes_GET_SIZE((<Branch>branch).labels))
         if label == NULL:
             return is_found
-        child = (<Branch>branch).children[label - labels]
-        branch = <void *>child
+        branch = <void *>PyList_GET_ITEM((<Branch>branch).children, label - labels)
         depth += 1
 
 
@@ -440,7 +452,7 @@ cdef inline bint _offer(Match *match, PrefixRule rule, Py_ssize_t depth, Py_ssiz
     return True
 
 
-cdef inline bytes _name(const Match *match, int measure):
+cdef inline bytes _name(Match *match, int measure):
     """Return the tenant to which a measure applies."""
     if not (<PrefixRule>match.rules[measure]).end:
         return (<PrefixRule>match.rules[measure]).pattern
@@ -458,20 +470,36 @@ cdef Tenant _tenant_named(Gate gate, PrefixRule rule, bytes name):
         tenant.name = name
         tenant.bulk_ns = gate.handler.now_ns
         rule.tenants[name] = tenant
+        rule.only = None if rule.end else tenant
         gate.tracked += rule.end != 0
     tenant.drain(gate.handler.now_ns)
     return tenant
 
 
-cdef inline Tenant _tenant(Gate gate, const Match *match, int measure):
-    if match.rules[measure] == NULL:
-        return None
-    return _tenant_named(gate, <PrefixRule>match.rules[measure], _name(match, measure))
+cdef inline int _find_tenants(Gate gate, Match *match) except -1:
+    """Give a match the `Tenant` of each rate, as of now. It stays NULL if there is none."""
+    cdef void *rule = NULL
+    cdef void *tenant = NULL
+    cdef int rate
+    for rate in range(RATES):
+        if match.rules[rate] == NULL:
+            continue
+        if match.rules[rate] != rule:
+            rule = match.rules[rate]
+            if (<PrefixRule>rule).only is not None:
+                tenant = <void *>(<PrefixRule>rule).only
+                (<Tenant>tenant).drain(gate.handler.now_ns)
+            else:
+                found = _tenant_named(gate, <PrefixRule>rule, _name(match, rate))
+                tenant = NULL if found is None else <void *>found
+        match.tenants[rate] = tenant
+    return 0
 
 
 # ---- deciding
 
-cdef object _admit(Gate gate, const Match *match, int64_t reads, int64_t writes, int64_t size, bint is_granted):
+cdef inline object _admit(Gate gate, Match *match, int64_t reads, int64_t writes, int64_t size, bint is_granted):
+    _find_tenants(gate, match)
     refusal = _blocked(gate, match) if writes else None
     if refusal is None and not is_granted:
         refusal = _throttled(gate, match, reads, writes, is_bulk=False)
@@ -480,7 +508,7 @@ cdef object _admit(Gate gate, const Match *match, int64_t reads, int64_t writes,
     return refusal
 
 
-cdef object _admit_write(Gate gate, const Match *match, const uint8_t *write_id, int64_t size):
+cdef object _admit_write(Gate gate, Match *match, const uint8_t *write_id, int64_t size):
     """Admit a write. If its client sends it here again, for example after ``late``, it does not count again."""
     cdef uint64_t name = hash_id(write_id)
     if gate.counted[name % COUNTED_MAX] == name:
@@ -491,7 +519,7 @@ cdef object _admit_write(Gate gate, const Match *match, const uint8_t *write_id,
     return refusal
 
 
-cdef object _admit_retry(Gate gate, const Match *match, uint64_t sent):
+cdef object _admit_retry(Gate gate, Match *match, uint64_t sent):
     """Let the retry of a write pass, since its first attempt has counted, and may have been applied.
 
     Only a write that was first sent well after its prefix became read-only is refused again.
@@ -501,7 +529,7 @@ cdef object _admit_retry(Gate gate, const Match *match, uint64_t sent):
     return None
 
 
-cdef object _blocked(Gate gate, const Match *match):
+cdef object _blocked(Gate gate, Match *match):
     """Return the error for a write of a tenant that is read-only or stores too much; else None."""
     if match.rules[READ_ONLY] != NULL:
         details = _note_refusal(gate, match, READ_ONLY)
@@ -516,36 +544,36 @@ cdef object _blocked(Gate gate, const Match *match):
     return LimitError(f"{cause}: nothing was written. Delete some of its data, or raise the limit", details)
 
 
-cdef object _throttled(Gate gate, const Match *match, bint reads, bint writes, bint is_bulk):
+cdef inline object _throttled(Gate gate, Match *match, bint reads, bint writes, bint is_bulk):
     """Return the error for a request of a tenant that has exhausted one of its rates; else None."""
-    cdef Tenant tenant
+    cdef void *tenant
     cdef double burst_ns
+    cdef bint is_overdue
     cdef int rate
     for rate in range(RATES):
-        if (rate == READS and not reads) or (rate == WRITES and not writes):
-            continue
-        tenant = _tenant(gate, match, rate)
-        if tenant is None:
+        tenant = match.tenants[rate]
+        if tenant == NULL or (rate == READS and not reads) or (rate == WRITES and not writes):
             continue
         burst_ns = BURST_NS
         if is_bulk:
-            burst_ns = BULK_BURST_NS if gate.handler.now_ns - tenant.bulk_ns < BULK_WAIT_NS else burst_ns + SECOND_NS
-        if tenant.backlog_ns[rate] >= burst_ns:
-            return _rate_error(gate, match, rate, tenant.backlog_ns[rate] - burst_ns + RETRY_MARGIN_NS)
+            is_overdue = gate.handler.now_ns - (<Tenant>tenant).bulk_ns >= BULK_WAIT_NS
+            burst_ns = burst_ns + SECOND_NS if is_overdue else <double>BULK_BURST_NS
+        if (<Tenant>tenant).backlog_ns[rate] >= burst_ns:
+            return _rate_error(gate, match, rate, (<Tenant>tenant).backlog_ns[rate] - burst_ns + RETRY_MARGIN_NS)
     return None
 
 
-cdef object _rate_error(Gate gate, const Match *match, int rate, double wait_ns):
+cdef object _rate_error(Gate gate, Match *match, int rate, double wait_ns):
     cdef dict details = _note_refusal(gate, match, rate)
     details["retry_after_ms"] = <int64_t>min(wait_ns / 1_000_000, 2.0 ** 53)
     amount = size_text(details["amount"]) if rate == BYTES else f"{details['amount']} {_NAMES[rate]}"
     return ThrottledError(f"{details['prefix']} is limited to {amount} a second: nothing was done", details)
 
 
-cdef dict _note_refusal(Gate gate, const Match *match, int measure):
+cdef dict _note_refusal(Gate gate, Match *match, int measure):
     """Count a refusal, and return the details of its error."""
     cdef PrefixRule rule = <PrefixRule>match.rules[measure]
-    cdef Tenant tenant = _tenant(gate, match, measure)
+    cdef Tenant tenant = _tenant_named(gate, rule, _name(match, measure))
     cdef dict details = {"prefix": key_text(_name(match, measure)), "limit": _NAMES[measure]}
     rule.total[REFUSED] += 1
     if tenant is not None:
@@ -557,16 +585,16 @@ cdef dict _note_refusal(Gate gate, const Match *match, int measure):
     return details
 
 
-cdef int _charge(Gate gate, const Match *match, int64_t reads, int64_t writes, int64_t size, bint is_bulk) except -1:
+cdef inline int _charge(Gate gate, Match *match, int64_t reads, int64_t writes, int64_t size, bint is_bulk) except -1:
     cdef PrefixRule rule
     cdef Tenant tenant
     cdef int64_t amount
     cdef int rate
     for rate in range(RATES):
         amount = reads if rate == READS else writes if rate == WRITES else size
-        tenant = _tenant(gate, match, rate) if amount or is_bulk else None
-        if tenant is None:
+        if match.tenants[rate] == NULL or not (amount or is_bulk):
             continue
+        tenant = <Tenant>match.tenants[rate]
         rule = <PrefixRule>match.rules[rate]
         rule.total[rate] += amount
         tenant.used[rate] += amount
