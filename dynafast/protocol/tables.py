@@ -37,6 +37,7 @@ is_in_shard = re.compile(re.escape(ATOMIC_PREFIX + ITEM_PREFIX) + _SHARD + rb"\x
 
 _has_format = re.compile(rb"D[A-Z][0-9]").match
 _split = re.compile(_SHARD).fullmatch
+_name_and_id = re.compile(f"{_NAME}/{_ID}/".encode()).match
 
 
 class Shard(NamedTuple):
@@ -59,6 +60,12 @@ def shard_of(key: bytes) -> Shard | None:
     """Return the shard that has this key; None if no table can have it."""
     parts = _split(key)
     return None if parts is None else Shard(parts[2].decode(), parts[1].decode(), parts[3].decode(), int(parts[4]))
+
+
+def first_shard(prefix: bytes) -> bytes | None:
+    """Return the key of a table's first shard, if *prefix* begins with the table's name and id."""
+    table = _name_and_id(prefix)
+    return None if table is None else table[0] + f"{ITEMS}/0".encode()
 
 
 def is_stored_by_gateways(key: bytes, value: bytes) -> bool:

@@ -8,6 +8,7 @@ import pytest
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
+from dynafast.core.copies import page_reads
 from dynafast.core.copies.page_reads import PageReads
 from dynafast.core.feed import reads
 from dynafast.core.feed.reads import FeedReads
@@ -60,7 +61,9 @@ def test_equal_replicas_confirm_a_page_without_reading_it():
     assert sum(host.node.cluster.replica.records_read for host in stage.hosts) - before < 1.5 * len(keys)
 
 
-def test_a_token_learns_no_other_key_from_any_node():
+def test_a_token_learns_no_other_key_from_any_node(monkeypatch):
+    # The sampler takes only real connections.
+    monkeypatch.setattr(page_reads, "sample_scan", lambda *_arguments, **_sizes: None)
     stage, _, keys = filled(5)
     for host in stage.hosts:
         found, cursor = [], None

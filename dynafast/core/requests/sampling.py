@@ -2,10 +2,12 @@
 
 from collections.abc import Sequence
 
+from dynafast._ext.keys import item_key
 from dynafast._ext.request.activity import user_key
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.protocol import ITEM_PREFIX
+from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX
+from dynafast.protocol.tables import first_shard
 
 
 def sample_scan(runner: BackgroundRunner, connection: Connection, prefix: bytes, *, size: int, records: int) -> None:
@@ -13,6 +15,9 @@ def sample_scan(runner: BackgroundRunner, connection: Connection, prefix: bytes,
     _, name = user_key(prefix)
     if name.startswith(ITEM_PREFIX):
         name = name.removeprefix(ITEM_PREFIX).replace(b"\0\xff", b"\0")
+    # A read of one table counts for that table, which a prefix such as `cart/` must not show.
+    if shard := first_shard(name):
+        name = ATOMIC_PREFIX + item_key(shard, b"")
     runner.requests.sampler.add_batch(connection, name, runner.now_ns, writes=False, size=size, records=records)
 
 
