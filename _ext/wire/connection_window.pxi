@@ -1,4 +1,4 @@
-# Part of connection.pyx: keeps the queues behind the budget short, while a light client shares the node with heavy ones.
+# Part of connection.pyx: keeps the queues behind the budget short while a light client is beside heavy ones.
 #
 # Taking turns is not enough. Work that has begun waits in the links to peers, in write batches and for fsyncs, and a
 # light client's request waits behind it at each of them. So the rest of a deep pipeline must stay in front of the node.
@@ -15,7 +15,7 @@ cdef enum:
     WINDOW_MIN = 32                 # units; with half as many, a heavy client loses a third of its rate
     STEP_NS = 10_000_000            # the shortest time over which the delay is measured
     CYCLE_NS = 1_000_000_000        # after which the base is measured again, since it may have fallen
-    CYCLE_BASES = 20                # a cycle also lasts for so many bases, so that probes stay cheap over long distances
+    CYCLE_BASES = 20                # a cycle also lasts for so many bases, so probes stay cheap at a distance
     PROBE_STEPS = 2                 # the first of a cycle, which empty the queues and then measure the base
     STALL_NS = 40_000_000           # for which a full window may see nothing finish, besides its usual delay
 

@@ -169,7 +169,8 @@ def test_heartbeats_and_operators_never_wait(cluster, member, request_):
 
 def test_every_request_for_data_needs_the_budget_but_the_polls_of_the_feed():
     from_users = {op for op in Op if "CLIENT" in str(op.roles) and op.right.name != "ADMIN"}
-    assert from_users - BUDGETED == {Op.PING, Op.REACH, Op.STATUS, Op.RING, Op.TOP, Op.FEED, Op.KEPT_FEED, Op.HORIZON}
+    cheap = {Op.PING, Op.REACH, Op.STATUS, Op.RING, Op.TOP, Op.LIMITS}
+    assert from_users - BUDGETED == {*cheap, Op.FEED, Op.KEPT_FEED, Op.HORIZON}
 
 
 def test_peers_never_wait():
