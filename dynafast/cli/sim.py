@@ -31,7 +31,7 @@ from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, lacking, play, scena
 from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
 from dynafast.sim.sla.faults import named_machine_faults
-from dynafast.sim.sla.run import NODES_MIN, simulate_sla
+from dynafast.sim.sla.run import NODES_MIN, ORDINARY_FAULTS, draws_sla, simulate_sla
 from dynafast.text.advice import command_line
 from dynafast.web.player import player
 
@@ -288,14 +288,24 @@ def _repeat_in_copy(words: Sequence[str]) -> int:
 
 
 def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any) -> Result:
-    """Run one seed. Unless flags have named the faults, it draws the workloads and regions that they leave open."""
+    """Run one seed. Unless flags have named the faults, it draws the workloads and regions that they leave open.
+
+    It may then add an SLA run, whose result counts if it fails.
+    """
     draws_all = options["faults"] is None
+    is_recorded = options.get("file") is not None or options.get("recorder") is not None
+    adds_sla = draws_all and draws_sla(seed) and not is_recorded
     if combine or (draws_all and not workloads):
         workloads = {*workloads, *draw_workloads(seed, always=combine)}
     if not options["regions"] and (draws_all or options["primary"]):
         options["regions"] = draw_regions(seed, options["nodes"], always=options["primary"])
         options["primary"] |= bool(options["regions"]) and draws_primary(seed)
-    return simulate(seed, workloads=workloads, **options)
+    result = simulate(seed, workloads=workloads, **options)
+    if adds_sla and result.violation is None:
+        timed = simulate_sla(seed, faults=ORDINARY_FAULTS, bugs=options["bugs"])
+        if timed.violation is not None:
+            return timed
+    return result
 
 
 def _show(

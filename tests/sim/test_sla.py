@@ -1,6 +1,7 @@
 """Runs with ``--sla`` fail if a call waits 300 ms for one faulty machine, and tolerate only what the manual does."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -10,7 +11,7 @@ from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.sla.faults import CUT_FROM_BOTH, CUT_FROM_PEERS, FROZEN, KILLED, SLOW_DISK
 from dynafast.sim.sla.kinds import KINDS, UPDATE, LibraryKind
 from dynafast.sim.sla.limits import FaultPeriod, TimedCall, worst_misses
-from dynafast.sim.sla.run import REPETITIONS, simulate_sla
+from dynafast.sim.sla.run import REPETITIONS, draws_sla, simulate_sla
 
 PERIODS = [FaultPeriod(10 * SECOND, 20 * SECOND)]
 
@@ -55,6 +56,16 @@ def test_the_replay_repeats_what_the_seed_has_drawn():
     again = json.loads(CliRunner().invoke(sim, [*drawn["replay"].split()[2:], "--json"]).output)
     assert drawn["ops"] > 100
     assert again["digest"] == drawn["digest"]
+
+
+def test_a_slow_path_fails_an_ordinary_seed_that_draws_an_sla_run(monkeypatch):
+    seed = next(filter(draws_sla, range(1, 100)))
+    monkeypatch.setattr("dynafast.cli.sim.simulate", lambda *_, **__: SimpleNamespace(violation=None))
+    monkeypatch.setattr("dynafast.sim.sla.limits.LIMIT_NS", 0)
+    result = CliRunner().invoke(sim, ["--seed", str(seed)])
+    assert result.exit_code == 1
+    assert "invariant meets-sla: " in result.output
+    assert " --sla --faults " in result.output
 
 
 @pytest.mark.parametrize("words", ["--nodes 2", "--regions 2", "--feed", "--ops 5", "--explore", "--faults clog"])

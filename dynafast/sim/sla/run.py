@@ -13,7 +13,7 @@ from dynafast.sim.recorder import Recorder
 from dynafast.sim.run import Result, Simulation, carry_out, seldom_collected
 from dynafast.sim.sla import limits
 from dynafast.sim.sla.callers import Callers
-from dynafast.sim.sla.faults import MACHINE_FAULTS
+from dynafast.sim.sla.faults import KILLED, MACHINE_FAULTS, SLOW_DISK
 from dynafast.sim.sla.kinds import KINDS
 
 NODES_MIN = 3
@@ -25,6 +25,10 @@ CALMS_MS = (500, 1500, 3000)  # before each repetition, from when all nodes are 
 LAST_CALM_NS = SECOND
 STARTED_NS = 2 * SECOND  # until then a node is still starting, which would be a second event beside the fault
 TWO_WORKERS_SHARE = 0.3  # of the runs that have enough nodes for three such machines
+ORDINARY_ONE_IN = 10  # of the ordinary seeds, which add an SLA run
+
+# Those seeds must pass. Some calls miss their limit beside the other faults, as ``dynafast sim --sla`` shows.
+ORDINARY_FAULTS = (KILLED, SLOW_DISK)
 
 
 class SlaSimulation(Simulation):
@@ -65,6 +69,11 @@ class SlaSimulation(Simulation):
         self.ops = len(callers.calls)
         self.outcomes.update(f"{call.name} {'ok' if call.error is None else 'failed'}" for call in callers.calls)
         limits.check_calls(callers.calls, label, fault, callers.periods)
+
+
+def draws_sla(seed: int) -> bool:
+    """Whether an ordinary seed adds an SLA run."""
+    return not World(seed).random("has sla").randrange(ORDINARY_ONE_IN)
 
 
 def _draw_options(world: World, nodes: int | None, faults: Sequence[str]) -> Options:
