@@ -2,7 +2,7 @@
 
 import inspect
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from functools import cached_property, reduce
 from operator import or_
@@ -34,7 +34,7 @@ earlier one must list it as a present or former member. Otherwise the command re
 The servers `web` and `dynamodb` treat all their addresses as one list.
 
 """
-COMMON_MIN = 6  # commands with the same option, from which on it is described once for all
+COMMON_MIN = 4  # commands with the same option, from which on it is described once for all
 NOTE = "<!-- Generated from the code by `make reference`. -->\n\n"
 
 REDIS_FAMILIES = {
@@ -49,6 +49,17 @@ REDIS_FAMILIES = {
     "scripting": "Scripts",
     "connection": "Connection and pub/sub",
     "server": "Server",
+}
+
+# Keyword options that many methods take. Their types are listed once, and left out of the signatures.
+SHARED_OPTIONS = {
+    "int | None": ("r", "w", "pr", "pw", "dw", "fence", "if_version", "limit"),
+    "bool | None": ("sloppy", "degrade"),
+    "bool": ("overwrite", "keep_ttl", "if_absent", "reverse", "existing", "follow"),
+    "bytes | None": ("context", "cursor"),
+    "bytes | str": ("prefix",),
+    "bytes | str | None": ("start", "stop"),
+    "float | timedelta | None": ("timeout", "ttl"),
 }
 
 # Base classes without a section of their own.
@@ -107,12 +118,14 @@ def _redis() -> str:
     )
     refused = [(", ".join(f"`{name}`" for name in names.split()), why) for why, names in table.REFUSED.items()]
     text += _table(("commands", "reason"), *refused)
-    families: dict[str, list[tuple[str, ...]]] = {family: [] for family in REDIS_FAMILIES}
+    # Commands that have the same summary and flags share a row.
+    families: dict[str, dict[tuple[str, ...], list[str]]] = {family: defaultdict(list) for family in REDIS_FAMILIES}
     for row in table.rows():
         usage = f"{row.name.decode()} {row.syntax}".strip()
         needs = "write" if row.flags & table.WRITE else "none" if row.flags & table.NO_AUTH else "read"
-        families[row.family].append((f"`{usage}`", row.summary, needs, "yes" if row.flags & table.LWW else ""))
-    for family, rows in families.items():
+        families[row.family][row.summary, needs, "yes" if row.flags & table.LWW else ""].append(f"`{usage}`")
+    for family, groups in families.items():
+        rows = [(", ".join(usages), *facts) for facts, usages in groups.items()]
         text += f"## {REDIS_FAMILIES[family]}\n\n" + _table(("command", "summary", "token", "LWW"), *rows)
     return text
 
@@ -124,26 +137,30 @@ def _simulator() -> str:
     scenarios = [
         (f"[`{file.partition('sim/')[2]}`](../../{file})", ", ".join(names)) for file, names in sorted(files.items())
     ]
-    bugs = [
-        (
-            f"`{name}`",
-            "Cython" if bug.is_compiled else "Python",
-            f"`{bug.scenario}`",
-            ", ".join(sorted({f"`{sign.partition(':')[0]}`" for sign in bug.signs})),
-        )
-        for name, bug in sorted(registry.bugs().items())
-    ]
     return (
         f"# Scenarios and injected bugs\n\n{NOTE}"
         "Names for the [simulator](../internals/simulation.md)'s `--scenario` and `--break`.\n"
         "Injected bugs [need a checkout](../internals/extending.md#inject-a-bug).\n\n"
         + _table(("described in", "scenarios"), *scenarios)
-        + _table(("injected bug", "in", "caught by", "invariants that it can violate"), *bugs)
+        + _bugs("Python", is_compiled=False)
+        + _bugs("Cython", is_compiled=True)
         + "## Code probes\n\n[Rules](../internals/simulation.md#reached-rules) that have a probe of their own.\n\n"
         + _table(("probe", "what has happened"), *((f"`{name}`", text) for name, text in PROBES.items()))
         + "## Excuses\n\nWhat the checkers [tolerate](../internals/simulation.md#excuses), by its name in reports.\n\n"
         + _table(("excuse", "its sentence"), *((f"[`{one.label}`](../{one.page})", one.sentence) for one in Excuse))
     )
+
+
+def _bugs(language: str, *, is_compiled: bool) -> str:
+    """Return the section on the injected bugs of one language. Those that violate the same invariants share a row."""
+    groups: dict[str, list[str]] = defaultdict(list)
+    for name, bug in sorted(registry.bugs().items()):
+        if bug.is_compiled == is_compiled:
+            invariants = ", ".join(sorted({f"`{sign.partition(':')[0]}`" for sign in bug.signs}))
+            groups[invariants].append(f"**`{name}`** (`{bug.scenario}`)")
+    rows = [(invariants, ", ".join(names)) for invariants, names in sorted(groups.items())]
+    header = ("invariants that they can violate", "injected bugs, each with the scenario that catches it")
+    return f"## Injected bugs in {language}\n\n" + _table(header, *rows)
 
 
 def _all_commands(group: click.Group, path: str) -> Iterator[tuple[str, click.Command]]:
@@ -178,13 +195,15 @@ def _commands() -> str:
     options = {path: _options(command, path) for path, command in commands.items()}
     common = _common_options(options.values())
     text = f"# Commands\n\n{NOTE}{inspect.cleandoc(cli.help or '')}\n\n"
-    text += "Many commands share these options. Each section names those that its command takes.\n\n"
+    text += "Many commands share these options. Each section names those that its command takes. "
+    text += "A command without a synopsis takes no arguments.\n\n"
     text += _table(("option", "meaning"), *common) + REPEATED_AT
     for path, command in commands.items():
         usage = " ".join(command.collect_usage_pieces(click.Context(command)))
-        text += f"## {path}\n\n```text\n{path} {usage}\n```\n\n{inspect.cleandoc(command.help or '')}\n\n"
+        synopsis = "" if usage == "[OPTIONS]" else f"```text\n{path} {usage}\n```\n\n"
+        text += f"## {path}\n\n{synopsis}{inspect.cleandoc(command.help or '')}\n\n"
         own = [option for option in options[path] if option not in common]
-        shared = [name for name, meaning in options[path] if (name, meaning) in common]
+        shared = [f"`{name.strip('`').split()[0]}`" for name, meaning in options[path] if (name, meaning) in common]
         if path in ("dynafast serve", "dynafast init"):
             text += "The options are the [node settings](settings.md).\n\n"
             continue
@@ -242,6 +261,13 @@ def _parameters(text: str) -> list[str]:
     return parameters
 
 
+def _without_shared_type(parameter: str) -> str:
+    """Return a keyword parameter without its type, if `SHARED_OPTIONS` has that."""
+    name, _, rest = parameter.partition(": ")
+    annotation, has_default, default = rest.partition(" = ")
+    return f"{name}={default}" if has_default and name in SHARED_OPTIONS.get(annotation, ()) else parameter
+
+
 def _signature(name: str, function: object) -> str:
     """Return the signature of a function or class as a block of code."""
     assert callable(function)
@@ -252,31 +278,50 @@ def _signature(name: str, function: object) -> str:
     text = re.sub(r"-> '(\w+)'$", r"-> \1", text)  # a class that is imported on first use
     if inspect.isclass(function):
         text = text.removesuffix(" -> None").removesuffix(" -> Self")
+    start, _, rest = text.replace("datetime.timedelta", "timedelta").partition("(")
+    inner, _, end = rest.rpartition(")")
+    parameters = [_without_shared_type(part) for part in _parameters(inner)]
+    text = f"{start}({', '.join(parameters)}){end}"
     if len(text) > 100:
-        start, _, rest = text.partition("(")
-        inner, _, end = rest.rpartition(")")
-        lines = "".join(f"    {part},\n" for part in _parameters(inner))
+        lines = "".join(f"    {part},\n" for part in parameters)
         text = f"{start}(\n{lines}){end}"
     return f"```py\n{text}\n```\n\n"
 
 
-def _class(name: str, kind: type, *, methods: bool = True, signature: bool = True) -> str:
-    text = f"## {name}\n\n" + (_signature(name, kind) if methods and signature else "") + _prose(kind)
+def _methods(kind: type) -> dict[str, str]:
+    """Return the description of each public method and property of a class, by its name."""
     own = [base for base in reversed(kind.__mro__) if base is kind or base.__name__ in _INLINED]
+    found = {}
     for method, function in {name: item for base in own for name, item in vars(base).items()}.items():
-        if method.startswith("_") or not methods:
+        if method.startswith("_"):
             continue
         if isinstance(function, property | cached_property):
-            text += f"### {name}.{method}\n\n{_prose(function)}"
+            found[method] = _prose(function)
         elif inspect.isfunction(function):
-            text += f"### {name}.{method}\n\n{_signature(method, function)}{_prose(function)}"
-    return text
+            found[method] = _signature(method, function) + _prose(function)
+    return found
+
+
+def _class(name: str, kind: type, *, methods: bool = True, signature: bool = True, like: Iterable[type] = ()) -> str:
+    """Return the section on a class. A method that one of the classes *like* has in the same form is only a link."""
+    text = f"## {name}\n\n" + (_signature(name, kind) if methods and signature else "") + _prose(kind)
+    own = _methods(kind) if methods else {}
+    for other in like:
+        same = [method for method, description in _methods(other).items() if own.get(method) == description]
+        links = ", ".join(f"[`{method}`](#{other.__name__.lower()}{method})" for method in same)
+        text += f"It has these methods in common with `{other.__name__}`: {links}.\n\n"
+        own = {method: description for method, description in own.items() if method not in same}
+    return text + "".join(f"### {name}.{method}\n\n{description}" for method, description in own.items())
 
 
 def _python() -> str:
+    options = [(", ".join(f"`{name}`" for name in names), f"`{kind}`") for kind, names in SHARED_OPTIONS.items()]
     text = (
         f"# Python API\n\n{NOTE}"
         "`help(dynafast.Client)` shows the same text. The [client guide](../guide/client.md) has examples.\n\n"
+        "Where a signature shows an option without a type, this table has it. "
+        "The default `...` means that it may be left out.\n\n"
+        + _table(("option", "type"), *options)
         + _class("Client", dynafast.Client)
         + _class("Client.atomic", Atomic)
         + _class("SortedMap", dynafast.SortedMap, signature=False)
@@ -285,9 +330,14 @@ def _python() -> str:
         + _class("Counter", dynafast.Counter, signature=False)
         + _class("Lock", dynafast.Lock, signature=False)
         + _class("TypedView", dynafast.TypedView, signature=False)
-        + _class("TypedAtomic", dynafast.TypedAtomic, signature=False)
-        + _class("TypedMap", dynafast.TypedMap, signature=False)
-        + _class("TypedAtomicMap", dynafast.TypedAtomicMap, signature=False)
+        + _class("TypedAtomic", dynafast.TypedAtomic, signature=False, like=[dynafast.TypedView])
+        + _class("TypedMap", dynafast.TypedMap, signature=False, like=[dynafast.TypedView, BaseMap])
+        + _class(
+            "TypedAtomicMap",
+            dynafast.TypedAtomicMap,
+            signature=False,
+            like=[dynafast.TypedAtomic, BaseMap, dynafast.TypedMap],
+        )
         + _class("TypedResult", dynafast.TypedResult, signature=False)
         + _class("TypedChange", dynafast.TypedChange, signature=False)
         + _class("TypedChangePage", dynafast.TypedChangePage, methods=False)
