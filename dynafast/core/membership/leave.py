@@ -88,8 +88,10 @@ class Leave(BackgroundTask):
             self.runner.trace("leave.waits", error=str(error))
 
         # While the target of a hint is down, no GC brings this node to the epoch of the heir.
-        if isinstance(error, RequestError) and error.code == "stale-round" and is_uint(error.details.get("round")):
-            self.cluster.follow_epoch(error.details["round"])
+        if isinstance(error, RequestError) and error.code == "stale-round":
+            epoch = error.details.get("round")
+            if is_uint(epoch):
+                self.cluster.follow_epoch(epoch)
 
     def _hand_on(self) -> Conversation:
         """Hand each hint whose target cannot be reached to another node. `HintedHandoff` delivers the other hints."""

@@ -34,8 +34,8 @@ class Revocations(Component):
         )
         self._ids = self._settings.values(REVOKED)
 
-    def __contains__(self, id: str) -> bool:
-        return id.encode() in self._ids
+    def __contains__(self, id: object) -> bool:
+        return isinstance(id, str) and id.encode() in self._ids
 
     def spread(self, listed: Iterable[str]) -> None:
         """Add the revocations in this node's own file to those of the cluster."""

@@ -79,7 +79,7 @@ def _homes_of_keys(sim: SimulatedCluster, failed: Host, others: list[Host]) -> d
     """Return new keys of which *failed* is a replica, each with its home among the *others*."""
     by_id = {host.id: host for host in others}
     holders = failed.node.cluster.local_view.holders
-    homes = {}
+    homes: dict[bytes, Host] = {}
     for number in range(8 * KEYS):
         key = b"fallback-%d" % number
         ids = [peer.id for peer in holders[sim.partition(key)]]
