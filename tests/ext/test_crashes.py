@@ -14,6 +14,7 @@ from dynafast._ext.data.listing import StatePacker
 from dynafast._ext.data.replica import Replica
 from dynafast._ext.data.values import Value, time_left
 from dynafast._ext.dynamodb.values import value_size
+from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.request.counting import Quorums
 from dynafast._ext.request.view import View
 from dynafast._ext.states import StatePage
@@ -56,6 +57,11 @@ def test_the_search_finds_compiled_functions_and_inherited_methods():
     assert {value_size, Replica} <= set(surface.compiled())
     assert "scan" in surface.members(Replica)
     assert [each.name for each in surface.parameters(Replica, "scan")] == ["partition", "after", "limit"]
+
+
+def test_a_coordinator_that_is_not_set_up_raises():
+    with pytest.raises(AttributeError):
+        Coordinator.__new__(Coordinator).at(1, 1)
 
 
 def test_a_list_that_shrinks_during_a_typed_put_raises():
