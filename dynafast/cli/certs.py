@@ -133,6 +133,9 @@ def revoke(name: str, folder: Path, at: tuple[str, ...], timeout: float) -> None
     if not (issued if at else count):
         raise ConfigError(f"{name!r} has no valid certificate or token. List them: {_listing(folder)}")
     revocation_list = folder / WITHDRAWN
+    # This comes first, since a revoked member is cut off before it can confirm, which ends the command.
+    if any(row["kind"] == "node" for row in issued):
+        click.echo(f"For a node's certificate, also copy {revocation_list} beside each client's authority.crt.")
     if at:
         _tell_members(authority, at, timeout, ca=folder / AUTHORITY)
         click.echo(f"{len(issued)} revoked on all members.")
@@ -141,8 +144,6 @@ def revoke(name: str, folder: Path, at: tuple[str, ...], timeout: float) -> None
             f"{count} revoked, but no node knows that yet. Run this again with --at,"
             f" or copy {revocation_list} into each node's certificate directory and send the node SIGHUP."
         )
-    if any(row["kind"] == "node" for row in issued):
-        click.echo(f"For a node's certificate, also copy {revocation_list} beside each client's authority.crt.")
 
 
 def _tell_members(authority: Authority, at: tuple[str, ...], timeout: float, *, ca: Path) -> None:

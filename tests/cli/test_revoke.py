@@ -5,8 +5,10 @@ import pytest
 import redis
 
 from dynafast import AccessDeniedError, Client
+from dynafast.cli import certs
+from dynafast.errors import IncompleteChangeError
 from dynafast.protocol.access import Level
-from dynafast.security.authority import AUTHORITY
+from dynafast.security.authority import AUTHORITY, Authority
 from dynafast.testing import Cluster
 from tests.web.conftest import web_of
 
@@ -51,3 +53,14 @@ def test_a_revocation_reaches_every_port_and_the_node_that_was_down(run, monkeyp
         assert (done.status, done.out) == (0, b"1 revoked on all members.\n")
         with cluster.client(token=other, timeout=30) as client:
             assert client.get("k").value == b"v"
+
+
+def test_the_advice_for_clients_is_given_although_a_revoked_node_cannot_confirm(run, monkeypatch, tmp_path):
+    def cut_off(*_, **__):
+        raise IncompleteChangeError({"n1": "does not respond"})
+
+    monkeypatch.setattr(certs, "_tell_members", cut_off)
+    Authority.create(tmp_path).node("n1")
+    done = run("certs", "revoke", "n1", "--from", str(tmp_path), "--at", "tls://127.0.0.1:7411")
+    assert (done.status, "n1 does not respond" in done.err) == (4, True)
+    assert b"beside each client's authority.crt" in done.out
