@@ -78,7 +78,7 @@ def _total(loads: Collection[list[int]]) -> list[int]:
 
 
 def _table(field: str, loads: dict[Any, list[int]]) -> dict[str, list[list[object]]]:
-    """Return the costliest rows. Their bytes and records are a list apart, since 0.6.0 takes no longer rows."""
+    """Return the costliest rows. Their bytes and records are a list apart, since 0.6.0 rejects longer rows."""
     names = heapq.nlargest(ROWS_MAX, loads, key=lambda name: cost_of(loads[name]))
     return {
         field: [[*name, *loads[name][:_BYTES]] for name in names],
