@@ -25,6 +25,7 @@ from dynafast.errors import (
     DynafastError,
     NotReachedError,
     RequestError,
+    ThrottledError,
     WriteUncertainError,
 )
 from dynafast.protocol import Next, meaning
@@ -145,8 +146,9 @@ class DynafastBackend(KeyValueStoreBackend):  # type: ignore[misc] # Celery has 
     # ---- keys
 
     def get(self, key: str | bytes) -> bytes | None:
-        """Return what a key has."""
-        value = self._client.atomic.get(_bytes(key)).value
+        """Return what a key has. This waits for a rate, since Celery fails a chord whose group it cannot read."""
+        read = partial(self._client.atomic.get, _bytes(key))
+        value = retry_over_time(read, ThrottledError, **self.retry_policy).value  # type: ignore[no-untyped-call]
         assert value is None or isinstance(value, bytes)
         return value
 

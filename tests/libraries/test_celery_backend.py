@@ -101,6 +101,16 @@ def test_results_are_compressed_and_failures_have_their_own_expiry(cluster, back
         assert days_left() == [2, 9]
 
 
+def test_a_chord_waits_for_a_rate_that_refuses_the_read_of_its_group(backend_with):
+    backend = backend_with()
+    body = backend.app.signature("total", task_id="body")
+    backend.apply_chord(("group", [backend.app.AsyncResult("a")]), body)
+    backend.mark_as_done("a", "A")
+    with patch.object(Signature, "delay") as callback, failing("get", *[error_for("throttled", "slow down", {})] * 2):
+        backend.on_chord_part_return(Context(id="a", group="group", chord=body), "SUCCESS", "A")
+    callback.assert_called_once_with(["A"])
+
+
 def test_a_part_of_a_chord_that_is_delivered_again_counts_once(backend_with):
     backend = backend_with(result_chord_join_timeout=0.01)
     body = backend.app.signature("total", task_id="body")
