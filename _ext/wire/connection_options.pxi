@@ -46,6 +46,8 @@ cdef bint _read_option(Cursor *c, int op, Options *to, Problem *why) noexcept:
             return _bad(why, b"option sloppy must be a boolean")
         to.strict = not to.strict
         return True
+    if _is(name, size, b"repeat"):
+        return read_bool(c, &to.retry) or _bad(why, b"option repeat must be a boolean")
     return _read_put_option(c, name, size, to, why) if op == PUT else _read_get_option(c, name, size, to, why)
 
 
@@ -73,8 +75,6 @@ cdef bint _read_put_option(Cursor *c, const uint8_t *name, uint64_t size, Option
         return read_bool(c, &to.overwrite) or _bad(why, b"option overwrite must be a boolean")
     if _is(name, size, b"return"):
         return read_bool(c, &to.returns) or _bad(why, b"option return must be a boolean")
-    if _is(name, size, b"repeat"):
-        return read_bool(c, &to.retry) or _bad(why, b"option repeat must be a boolean")
     if _is(name, size, b"only"):
         return read_bool(c, &to.only) or _bad(why, b"option only must be a boolean")
     if _is(name, size, b"touch"):
@@ -100,7 +100,7 @@ cdef bint _read_options(Cursor *c, int op, Options *to, Problem *why) noexcept:
     if c.at != c.end:
         return _malformed(op, why)
     to.sent = to.time
-    if to.retry and to.time == 0:
+    if to.retry and to.time == 0 and op == PUT:
         return _bad(why, b"option repeat needs option time: when the put was first sent")
     if to.only and to.overwrite:
         return _bad(why, b"options overwrite and only are mutually exclusive")

@@ -69,6 +69,7 @@ cdef bytes _DATABASE = DATABASE_PREFIX
 cdef bytes _ITEM = ITEM_PREFIX
 cdef bytes _EXEMPT = Metering.EXEMPT.value
 cdef bytes _GRANTED = Metering.GRANTED.value
+cdef bytes _NOT_A_LOCK = Metering.NOT_A_LOCK.value
 cdef Py_ssize_t _PREFIX_MAX = LIMIT_PREFIX_MAX
 cdef Py_ssize_t _TENANTS_MAX = TENANTS_MAX_COUNT
 cdef tuple _NAMES = ("reads", "writes", "bytes", "stored", "read-only")
@@ -345,6 +346,8 @@ cdef inline bint _has_mark(const uint8_t *write_id, bytes mark) noexcept:
 
 cdef bint _renews_lock(Change change) except -1:
     if change.action != SET or not (change.version and change.ttl_ms):
+        return False
+    if _has_mark(change.id, _NOT_A_LOCK):
         return False
     return is_lock_id(change.argument) or may_be_unmarked_id(change.argument)
 

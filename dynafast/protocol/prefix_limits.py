@@ -31,11 +31,13 @@ class Metering(Enum):
         CHECKED: it counts, and may be refused. This is the default.
         GRANTED: it counts, but no rate refuses it, since another request for the same purpose has passed.
         EXEMPT: it neither counts, nor is it refused.
+        NOT_A_LOCK: as `CHECKED`, for a value that could be taken for a lock of release 0.6.0, whose renewals pass.
     """
 
     CHECKED = b""
     GRANTED = b"\xffpass\x01"
     EXEMPT = b"\xffpass\x00"
+    NOT_A_LOCK = b"\xffpass\x02"
 
     def write_id(self, randbytes: Callable[[int], bytes]) -> bytes:
         """Return a new write id for a request of this kind."""

@@ -116,6 +116,33 @@ def test_python_gets_an_error_of_its_own_and_keeps_deletes_and_locks(cluster, cl
     assert not any([client.get("py/key"), client.get("py/other"), client.atomic.get("py/lock")])
 
 
+def test_the_reads_of_deletes_and_renewals_pass(cluster, client):
+    items = client.sorted_map("reads/map")
+    items.put_many(dict.fromkeys("abcd", "value"))
+    client.put_many({f"reads/{name}": "value" for name in "abcd"})
+    exhaust(cluster, client, "reads/")
+    assert client.touch("reads/a", 60)
+    assert client.delete("reads/a")
+    assert client.delete("reads/b", pr=2)
+    client.delete_many(["reads/c", "reads/d"])
+    assert items.touch("a", 60)
+    assert items.delete("a")
+    items.delete_many(["b"])
+    assert items.delete_range(start="d") == 1
+    with pytest.raises(dynafast.ThrottledError):
+        items.get("c")
+    client.clear_limit("reads/")
+    assert (list(client.scan("reads/")), list(items.keys())) == ([b"reads/ballast"], [b"c"])
+
+
+def test_a_value_that_looks_like_a_lock_does_not_pass_as_its_renewal(client):
+    client.atomic.put("binary/key", b"old")
+    client.set_limit("binary/", read_only=True)
+    with pytest.raises(dynafast.LimitError):
+        client.atomic.update("binary/key", lambda _: b"\xff" * 16, ttl=60)
+    assert client.atomic.get("binary/key").value == b"old"
+
+
 def test_bulk_calls_slow_down_and_do_not_fail(client, run, tmp_path):
     pairs = {f"bulk/{number}": "value" for number in range(700)}
     client.set_limit("bulk/", writes=200, reads=400)

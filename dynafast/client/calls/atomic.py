@@ -15,6 +15,8 @@ from dynafast.errors import (
     RefusedError,
 )
 from dynafast.protocol import is_uint
+from dynafast.protocol.lock_ids import may_be_unmarked_id
+from dynafast.protocol.prefix_limits import Metering
 
 TOGETHER_COUNT = 16  # atomic keys of a page that are read first; how many follow depends on their size
 
@@ -39,7 +41,10 @@ class AtomicCalls(BaseCalls):
         ends, as a timestamp.
         """
         self._limit(timeout)
-        return self._changed_to((yield from self._changing(key, action, argument, options)))
+        write_id = None
+        if "version" in options and isinstance(argument, bytes) and may_be_unmarked_id(argument):
+            write_id = Metering.NOT_A_LOCK.write_id(self._core.random.randbytes)
+        return self._changed_to((yield from self._changing(key, action, argument, options, write_id)))
 
     def get_for_update(self, key: bytes | str, *, timeout: float | timedelta | None) -> Generator[Step, Any, list[Any]]:
         """Read as `change` does, and have the node prepare the change that follows, if its release can."""

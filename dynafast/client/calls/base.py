@@ -13,7 +13,7 @@ from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.clock import to_seconds
 from dynafast.client.results import AtomicValue, GetResult, PutResult
 from dynafast.client.secure import SCHEME
-from dynafast.errors import AccessDeniedError, DynafastError, PeerProtocolError, ThrottledError
+from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, PeerProtocolError, ThrottledError
 from dynafast.protocol.address import parse_address
 from dynafast.protocol.limits import THROTTLED_TRIES_MAX
 from dynafast.security.tokens import check_may_write
@@ -186,6 +186,31 @@ class BaseCalls(Caller):
             raise response
         return cast("Done", response)
 
+    def _exempt_together(
+        self, begin: Callable[..., Exchange[Any]], requests: Sequence[tuple[Any, ...]]
+    ) -> Generator[Step, Any, list[Any]]:
+        """Do as `_together` for gets that only serve a delete or a change of expiry. Each ends with its options.
+
+        Those that a rate refuses are sent again as retries, which pass. A node of release 0.6.0 rejects that option.
+        """
+        responses = yield from self._together(begin, requests)
+        refused = [number for number, response in enumerate(responses) if type(response) is ThrottledError]
+        if refused:
+            retries = [(*requests[number][:-1], requests[number][-1] | {"repeat": True}) for number in refused]
+            for number, response in zip(refused, (yield from self._together(begin, retries)), strict=True):
+                if not isinstance(response, BadRequestError):
+                    responses[number] = response
+        return responses
+
+    def _exempt_get(self, key: bytes | str, options: dict[str, object]) -> Generator[Step, Any, GetResult]:
+        """Do as `_exempt_together` for one key, and raise its error."""
+        with suppress(ThrottledError):
+            return (yield from self._reading(GetResult, key, options))
+        [response] = yield from self._exempt_together(self._reading, [(GetResult, key, options)])
+        if isinstance(response, DynafastError):
+            raise response
+        return cast("GetResult", response)
+
     def _in_parts[ReadT: (Done, GetResult)](
         self,
         begin: Callable[..., Exchange[ReadT]],
@@ -194,18 +219,21 @@ class BaseCalls(Caller):
         timeout: float | timedelta | None,
         *,
         count: int = BATCH_COUNT,
+        is_exempt: bool = False,
     ) -> Generator[Step, Any, list[ReadT | DynafastError]]:
         """Read values of unknown size: *count* at first, then about `TOGETHER_SIZE` bytes at a time.
 
         Each part has *timeout*. What failed while large values took the time is read again, with the next part.
+        The reads wait for a rate, unless they are exempt from it as in `_exempt_together`.
         """
+        together = self._exempt_together if is_exempt else self._paced_together
         found: dict[int, ReadT | DynafastError] = {}
         waiting = list(range(len(requests)))
         while waiting:
             some, waiting = waiting[:count], waiting[count:]
             self._renew_limit(timeout)
             size, failed = 1, []
-            responses = yield from self._paced_together(begin, [requests[number] for number in some])
+            responses = yield from together(begin, [requests[number] for number in some])
             for number, response in zip(some, responses, strict=True):
                 found[number] = response
                 if isinstance(response, DynafastError):

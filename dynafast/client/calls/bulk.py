@@ -40,10 +40,15 @@ class BulkCalls(BaseCalls):
         return list(zip(keys, (yield from self._get_all(keys, options, timeout)), strict=True))
 
     def _get_all(
-        self, keys: Sequence[bytes], options: dict[str, object], timeout: float | timedelta | None
+        self,
+        keys: Sequence[bytes],
+        options: dict[str, object],
+        timeout: float | timedelta | None,
+        *,
+        is_exempt: bool = False,
     ) -> Generator[Step, Any, list[GetResult | DynafastError]]:
         requests = [(GetResult, key, options) for key in keys]
-        return (yield from self._in_parts(self._reading, requests, GetResult._size, timeout))
+        return (yield from self._in_parts(self._reading, requests, GetResult._size, timeout, is_exempt=is_exempt))
 
     def put_many(
         self,
@@ -80,7 +85,7 @@ class BulkCalls(BaseCalls):
         options["overwrite"] = True
         if not self._may_write(keys, failed):
             return
-        read = yield from self._get_all(keys, reads, timeout)
+        read = yield from self._get_all(keys, reads, timeout, is_exempt=True)
         self._renew_limit(timeout)
         writes: list[tuple[bytes, None, bytes | None]] = []
         for key, found in zip(keys, read, strict=True):

@@ -161,6 +161,9 @@ class ItemCalls(BulkCalls, ScanCalls):
             raise BadRequestError("the limit of a page must be at least 1")
         if limit is not None:
             options["limit"] = min(limit, RANGE_MAX_COUNT)
+        # Only deletes and renewals read contexts, and those pass every limit.
+        if rows == "contexts":
+            options["exempt"] = None
         self._limit(timeout)
         if items.atomic and items.key == CATALOG_KEY:
             return self._range_beside_catalog(items, options, rows)
@@ -191,9 +194,8 @@ class ItemCalls(BulkCalls, ScanCalls):
             request = Request(Op.RANGE, (items.key,), options, timed=True)
             return Exchange(self._core, request, self._deadline, self._owner, key=items.head, sloppy_range=sloppy)
 
-        # The first page of a read is refused like a get. Later pages, and those for deletes and renewals, can wait.
-        is_bulk = options.get("cursor") is not None or options.get("rows") == "contexts"
-        response = yield from self._paced_one(begin) if is_bulk else begin()
+        # The first page of a read is refused like a get. Later pages can wait.
+        response = yield from begin() if options.get("cursor") is None else self._paced_one(begin)
         match response.result:
             case [rows, None | bytes() as cursor, time, primaries, *more] if is_uint(primaries):
                 fallbacks = more[0] if more and is_uint(more[0]) else 0
@@ -267,10 +269,11 @@ class ItemCalls(BulkCalls, ScanCalls):
         removals: list[tuple[bytes, bytes | None]] = [(item, None) for item in names]
         if not items.atomic:
 
-            def begin(item: bytes) -> Exchange[GetResult]:
-                return self._reading(GetResult, items.wire_key(item), reads)
+            def begin(item: bytes, options: dict[str, object]) -> Exchange[GetResult]:
+                return self._reading(GetResult, items.wire_key(item), options)
 
-            read = yield from self._in_parts(begin, [(item,) for item in names], GetResult._size, timeout)
+            requests = [(item, reads) for item in names]
+            read = yield from self._in_parts(begin, requests, GetResult._size, timeout, is_exempt=True)
             note_failures(failed, names, [unproven_miss(one) if isinstance(one, GetResult) else one for one in read])
             removals = [
                 (item, found.context)

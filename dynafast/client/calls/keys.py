@@ -78,7 +78,7 @@ class KeyCalls(BaseCalls):
         if overwrite:
             options["overwrite"] = True
         try:
-            found = yield from self._reading(GetResult, key, reads)
+            found = yield from self._exempt_get(key, reads)
         except (ThrottledError, UnavailableError) as error:
             if not (overwrite and may_delete_unread(error, reads)):
                 raise
@@ -136,7 +136,8 @@ class KeyCalls(BaseCalls):
             if not turn.settled and not self._core.closed:
                 raise OverloadedError("timed out behind this client's earlier updates of the key: nothing was written")
             while True:
-                found = yield from self._reading(GetResult, key, reads)
+                reading = self._exempt_get(key, reads) if function is None else self._reading(GetResult, key, reads)
+                found = yield from reading
                 if function is None and not found.found:
                     self._check_may_write()
                     return None
