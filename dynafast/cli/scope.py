@@ -37,5 +37,5 @@ def scope_of(prefix: str, excluded: tuple[str, ...], table: str | None, new_name
         if prefix or excluded:
             raise click.UsageError("--table cannot be combined with --prefix or --exclude")
         return Scope(table=table, new_name=check_table_name(None, None, new_name))
-    renaming = None if new_name is None else (os.fsencode(prefix), os.fsencode(new_name))
+    renaming = None if new_name is None or new_name == prefix else (os.fsencode(prefix), os.fsencode(new_name))
     return Scope(os.fsencode(prefix), tuple(map(os.fsencode, excluded)), renaming)

@@ -200,6 +200,12 @@ def test_an_import_excludes_keys_and_writes_beside_the_live_ones(client, run, fi
     assert [client.atomic.get(old + name).value for name in ("plan", "token")] == [b"exported", None]
 
 
+def test_the_same_prefix_after_as_revives_no_key_of_the_exporting_cluster(client, run):
+    write_lines({"key": "same/collected", "value": "old", "cluster": client.status()["cluster"]["id"]})
+    assert run("import", "rows.jsonl", "--prefix", "same/", "--as", "same/").status == 4
+    assert not client.get("same/collected")
+
+
 def test_a_dry_run_tells_what_an_import_would_keep(client, run):
     for key in ("tried/same", "tried/other", "tried/deleted"):
         client.put(key, key)
