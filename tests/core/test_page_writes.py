@@ -187,3 +187,35 @@ def test_a_condition_needs_all_running_nodes_upgraded():
     with pytest.raises(RefusedError, match="upgrade all nodes first"):
         client.call(importing(IF_MISSING, ROWS))
     client.call(importing(None, ROWS))
+
+
+def test_siblings_in_several_requests_are_completed_after_an_interruption(monkeypatch):
+    stage, client = started()
+    for host in stage.hosts:
+        host.leave_pages()
+    monkeypatch.setattr(calls, "PART_SIZE", 1)
+    values = [(0, b"one", 0), (0, b"two", 0), (0, b"three", 0)]
+    begin = importing(IF_MISSING, [(b"key", 0, 0, 0, values)])
+    applying = calls.ApplyCalls._applying
+    for last in b"two", b"three":
+
+        def interrupted(call, writer, rows, last=last):
+            if rows[0][1][0][0] == last:
+                raise BadRequestError("interrupted")
+            return applying(call, writer, rows)
+
+        with monkeypatch.context() as patched:
+            patched.setattr(calls.ApplyCalls, "_applying", interrupted)
+            with pytest.raises(BadRequestError, match="interrupted"):
+                client.call(begin)
+    assert client.call(begin) == set()
+    assert client.call(begin) == {b"key"}
+
+    # A file with other siblings does not continue these.
+    assert client.call(importing(IF_MISSING, [(b"key", 0, 0, 0, [*values, (0, b"four", 0)])])) == {b"key"}
+    (found,) = client.call(lambda call: call._get_all([b"key"], {}, None))
+    assert [one.value for one in found.versions] == [b"one", b"two", b"three"]
+
+    client.call(lambda call: call.put(b"key", b"one", found.context, w=3))
+    assert client.call(begin) == {b"key"}
+    assert state_of(stage, b"key") == [[b"one"]]

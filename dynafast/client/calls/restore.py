@@ -7,7 +7,6 @@ from dynafast._ext.client.arguments import as_value
 from dynafast.client.calls.apply import ApplyCalls, State
 from dynafast.client.calls.atomic import AtomicCalls, is_wrong_type
 from dynafast.client.calls.base import Step
-from dynafast.client.calls.bulk import BulkCalls
 from dynafast.client.results import Restored, Version
 from dynafast.errors import DynafastError
 from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, IF_MISSING
@@ -16,7 +15,7 @@ type _Saved = Sequence[tuple[bytes, Sequence[Version]]]
 type _Outcomes = dict[bytes, Restored | DynafastError]
 
 
-class RestoreCalls(BulkCalls, AtomicCalls, ApplyCalls):
+class RestoreCalls(ApplyCalls, AtomicCalls):
     """The import of one batch of keys."""
 
     __slots__ = ()
