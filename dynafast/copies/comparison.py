@@ -35,11 +35,14 @@ def is_same(live: HasState, saved: HasState, now: int, default_expiry: int) -> b
 
     A saved value with the *default_expiry* has got that from the import's TTL, so any expiry matches it.
     """
+    if live.collection != saved.collection:
+        return False
+    # This is the usual case, and much cheaper to tell.
+    if [(one.value, one.end) for one in live.versions] == [(one.value, one.end) for one in saved.versions]:
+        return True
     ours = _expiries(live, now)
     theirs = _expiries(saved, now)
-    if ours.keys() != theirs.keys() or live.collection != saved.collection:
-        return False
-    return all(
+    return ours.keys() == theirs.keys() and all(
         ours[value] if 0 < expiry == default_expiry else _is_close(ours[value], expiry, now)
         for value, expiry in theirs.items()
     )

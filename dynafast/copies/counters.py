@@ -29,14 +29,16 @@ class ImportedCounters:
     """The source for the states of a file, without the counters that would be mixed.
 
     An export lists the items of a counter one after the other. *replace*: whether the import replaces items.
+    *count*: how many states a page has at most.
 
     Attributes:
         left_count: how many items it has left out.
     """
 
-    def __init__(self, states: Iterable[State], *, replace: bool) -> None:
+    def __init__(self, states: Iterable[State], count: int, *, replace: bool) -> None:
         self._replace = replace
-        self._batches = _with_whole_counters(states)
+        self._count = count
+        self._batches = _with_whole_counters(paged(states, count))
         self._batch: States | None = None
         self._pages: deque[Page[States]] = deque()
         # These go by the id of the window: the file's count, and for those that are left out also the cluster's.
@@ -56,7 +58,7 @@ class ImportedCounters:
             if self._kept:
                 taken = [state for state in taken if _window_of(state) not in self._kept]
             self.left_count += len(self._batch) - len(taken)
-            self._pages.extend(paged(taken))
+            self._pages.extend(paged(taken, self._count))
             self._batch = None
         return self._pages.popleft()
 
@@ -120,10 +122,10 @@ def _window_of(state: State) -> bytes | None:
     return window_id(state.stored_key) if state.versions else None
 
 
-def _with_whole_counters(states: Iterable[State]) -> Iterator[States]:
+def _with_whole_counters(pages: Iterable[Page[States]]) -> Iterator[States]:
     """Yield the states in batches of about a page, none of which ends among the items of a counter."""
     begun: States = []
-    for page in paged(states):
+    for page in pages:
         batch = [*begun, *page.content]
         last = next((_window_of(state) for state in reversed(batch) if state.versions), None)
         begun = [] if last is None else [state for state in batch if _window_of(state) == last]

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from dynafast.client.calls import batches
 from dynafast.client.calls.apply import State
+from dynafast.client.calls.base import BATCH_COUNT
 from dynafast.client.feed.consumer import obstacle_of
 from dynafast.copies.jobs import Job, Task, first_of, now, sleep, spawn
 from dynafast.errors import DynafastError, NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError
@@ -121,9 +122,9 @@ class Pages[C]:
         raise self._error
 
 
-def paged(states: Iterable[State]) -> Iterator[Page[Sequence[State]]]:
-    """Divide states into pages of bounded size."""
-    for batch, size in batches(states, lambda state: [version.value for version in state.versions]):
+def paged(states: Iterable[State], count: int = BATCH_COUNT) -> Iterator[Page[Sequence[State]]]:
+    """Divide states into pages of bounded size, with at most *count* in each."""
+    for batch, size in batches(states, lambda state: [version.value for version in state.versions], count):
         yield Page(batch, len(batch), size)
 
 

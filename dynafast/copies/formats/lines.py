@@ -101,25 +101,14 @@ class LineWriter:
         return summary._replace(keys=self._count)
 
 
-class _Fields:
-    """A JSON object that remembers which of its fields were read, so that the others can be reported."""
+class _Fields(dict[str, Any]):
+    """The fields of a JSON object that are still unread, so that they can be reported. A reader pops what it takes."""
 
-    __slots__ = ("_read", "all")
+    __slots__ = ("all",)
 
     def __init__(self, fields: dict[str, Any]) -> None:
+        self.update(fields)
         self.all = fields
-        self._read: set[str] = set()
-
-    def has(self, name: str) -> bool:
-        self._read.add(name)
-        return name in self.all
-
-    def get(self, name: str, default: Any = None) -> Any:
-        self._read.add(name)
-        return self.all.get(name, default)
-
-    def unread(self) -> list[str]:
-        return [name for name in self.all if name not in self._read]
 
 
 @dataclass(slots=True)
@@ -138,10 +127,10 @@ class _Marks:
 
     def note(self, fields: _Fields) -> None:
         """Count one line."""
-        self.unfinished += fields.has(BEGINS) - fields.has(ENDS)
-        count = fields.get(ENDS, 0)
+        count = fields.pop(ENDS, 0)
+        self.unfinished += bool(fields.pop(BEGINS, False)) - bool(count)
         self.missing += (count if isinstance(count, int) else 0) - 1
-        self.has_gaps |= fields.has(HAS_GAPS)
+        self.has_gaps |= bool(fields.pop(HAS_GAPS, False))
 
     def check(self, doubts: Doubts) -> None:
         """Judge the whole file."""
@@ -200,8 +189,8 @@ def read_rows(source: SourceFile, field: str | None, doubts: Doubts) -> Iterator
 
 def _origin(fields: _Fields) -> str | None:
     """Return the id of the cluster that has exported a line. Any other ``cluster`` is the user's own field."""
-    cluster = fields.all.get("cluster")
-    return fields.get("cluster") if isinstance(cluster, str) and _is_cluster_id(cluster) else None
+    cluster = fields.get("cluster")
+    return fields.pop("cluster") if isinstance(cluster, str) and _is_cluster_id(cluster) else None
 
 
 def _user_row(item: Item, fields: _Fields, field: str) -> TextRow:
@@ -239,33 +228,33 @@ def _stored_key(fields: _Fields) -> bytes:
         return key
     if not key:
         raise ValueError("the key is empty: choose another key")
-    database = fields.get("database", 0)
+    database = fields.pop("database", 0)
     if not is_uint(database) or database >= DATABASES_COUNT:
         raise ValueError(f"the field 'database' must be a number from 0 to {DATABASES_COUNT - 1}: correct it")
     return (COLLECTION_PREFIX if _flag("collection", fields) else ATOMIC_PREFIX) + database_prefix(database) + key
 
 
 def _flag(name: str, fields: _Fields) -> bool:
-    if not isinstance(value := fields.get(name, False), bool):
+    if not isinstance(value := fields.pop(name, False), bool):
         raise TypeError(f"the field {name!r} must be true or false: correct it")
     return value
 
 
 def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:
     key = _stored_key(fields)
-    default = fields.get("expires", 0)
-    listed = fields.get("values", [])
+    default = fields.pop("expires", 0)
+    listed = fields.pop("values", [])
     if not isinstance(listed, list) or not all(isinstance(value, dict) for value in listed):
         raise TypeError("the field 'values' must be a list of objects. For other data, name the key with --key FIELD")
     nested = [_Fields(value) for value in listed]
-    values = nested if fields.has("values") else [fields]
+    values = nested if "values" in fields.all else [fields]
     most = 1 if key.startswith(ATOMIC_PREFIX) else VERSIONS_MAX_COUNT
-    fence = fields.get("fence", 0)
+    fence = fields.pop("fence", 0)
     if not (values or fence) or len(values) > most:
         raise ValueError(
             f"this key has {len(values)} values. It needs at least 1, and can have at most {most}: correct the list"
         )
-    versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default), key)) for value in values]
+    versions = [version_of(_unnamed("value", value), _expiry(value.pop("expires", default), key)) for value in values]
     if key.startswith(COLLECTION_PREFIX) and not all(_is_collection(one.value) for one in versions):
         raise ValueError("the encoded collection is corrupt: take the line from an export, or remove it")
     if not is_uint(fence) or (fence and not key.startswith(ATOMIC_PREFIX)):
@@ -274,7 +263,7 @@ def _exported_row(line: int, fields: _Fields, doubts: Doubts) -> TextRow:
         )
     origin = _origin(fields)
     for one in (fields, *nested):
-        for name in one.unread():
+        for name in one:
             remedy = _REMEDIES.get(name, "pass --key FIELD, which stores each whole object as the value")
             cause = f"line {line}: the field {excerpt(name)} would be lost: {remedy}"
             doubts.check(Doubt.UNUSED, cause, "leave out such fields")
@@ -300,9 +289,11 @@ def _missing(name: str, fields: dict[str, Any], remedy: str) -> ValueError:
 
 def _expiry(expires: object, key: bytes) -> int:
     """Return the timestamp for a time in Unix seconds; 0: never."""
+    if expires == 0:
+        return 0
     # A Redis client can give an atomic key any expiry that a timestamp holds.
     latest = to_seconds(2**64 - 1) if key.startswith(ATOMIC_PREFIX) else time.time() + TTL_MAX_MS / 1000
-    if not isinstance(expires, int | float) or not (expires == 0 or EXPIRES_MIN <= expires < latest):
+    if not isinstance(expires, int | float) or not EXPIRES_MIN <= expires < latest:
         raise ValueError(
             f"expires must be Unix seconds, from 2001 to 100 years ahead, got {excerpt(_as_json(expires))}:"
             " correct it, or leave it out for a value that never expires"
@@ -311,14 +302,14 @@ def _expiry(expires: object, key: bytes) -> int:
 
 
 def _unnamed(name: str, fields: _Fields) -> bytes:
-    if fields.has(f"{name}_b64"):
+    if f"{name}_b64" in fields:
         try:
-            return base64.b64decode(fields.get(f"{name}_b64"), validate=True)
+            return base64.b64decode(fields.pop(f"{name}_b64"), validate=True)
         except ValueError, TypeError:
             raise ValueError(f"the field '{name}_b64' is not base64: correct it, or put text in {name!r}") from None
-    if not fields.has(name):
+    if name not in fields:
         raise _missing(name, fields.all, "for data that is not an export, name the key with --key FIELD")
-    text = fields.get(name)
+    text = fields.pop(name)
     if not isinstance(text, str):
         raise TypeError(f"the field {name!r} must be a string. For other data, name the key with --key FIELD")
     return text.encode()
