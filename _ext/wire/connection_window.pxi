@@ -7,6 +7,8 @@
 # TCP Vegas. By Little's law, the *base* is the time that work takes while there is no queue. The window is twice the
 # work that finishes in that time. It doubles while the delay stays at the base, and stops once the delay has doubled.
 
+from cpython.pyport cimport PY_SSIZE_T_MAX
+
 cimport cython
 
 cdef enum:
@@ -17,7 +19,7 @@ cdef enum:
     CYCLE_NS = 1_000_000_000        # after which the base is measured again, since it may have fallen
     CYCLE_BASES = 20                # a cycle also lasts for so many bases, so probes stay cheap at a distance
     PROBE_STEPS = 2                 # the first of a cycle, which empty the queues and then measure the base
-    STALL_NS = 40_000_000           # for which a full window may see nothing finish, besides its usual delay
+    STALL_NS = 40_000_000           # for which the window may stay full without progress, besides its usual delay
 
 
 @cython.final
@@ -39,8 +41,8 @@ cdef class _Window:
     cdef double step_wait_ns        # the sum of the times that units have been in flight during the step
     cdef int64_t seen_ns            # when `follow` was last called
     cdef Py_ssize_t seen_in_flight
-    cdef uint64_t seen_finished
-    cdef int64_t progress_ns        # when a unit last finished, or the window last gave way
+    cdef int64_t progress_ns        # when the window was last open, came closer to that, or gave way
+    cdef Py_ssize_t lowest          # the fewest units in flight since it was last open
 
     cdef inline bint holds_back(self, Connection conn, RequestBudget budget) noexcept:
         """Whether the next request of *conn* must wait. One request of each connection always fits."""
@@ -62,9 +64,13 @@ cdef class _Window:
         if now_ns >= self.heavy_until_ns:
             self.seen_ns = self.progress_ns = now_ns
             self.rate = budget.rate
+            self.lowest = PY_SSIZE_T_MAX
             self.begin_cycle(budget)
         self.heavy_until_ns = now_ns + MEMORY_NS
-        if not conn.admitted or budget.in_flight < self.limit:
+        if budget.in_flight < self.limit:
+            self.lowest = PY_SSIZE_T_MAX
+            return False
+        if not conn.admitted:
             return False
         # A client with a backlog stays heavy, although the window leaves it little in flight.
         if conn.arrived_ns:
@@ -79,8 +85,9 @@ cdef class _Window:
         self.step_wait_ns += self.seen_in_flight * <double>(now_ns - self.seen_ns)
         self.seen_ns = now_ns
         self.seen_in_flight = budget.in_flight
-        if finished != self.seen_finished or budget.in_flight < self.limit:
-            self.seen_finished = finished
+        # Light clients finish requests even while all else is stuck, so only a new low counts as progress.
+        if budget.in_flight < max(self.lowest, self.limit):
+            self.lowest = budget.in_flight
             self.progress_ns = now_ns
         if now_ns - self.progress_ns >= STALL_NS + min(2 * self.base_ns, <double>STALL_NS):
             self.give_way()
@@ -88,7 +95,7 @@ cdef class _Window:
             self.end_step(budget, finished - self.step_finished)
 
     cdef void give_way(self) noexcept:
-        """Double a full window in which nothing finishes. Its work waits for a distant or silent node, in no queue."""
+        """Double a window that stays full. Its work waits for a distant or silent node, in no queue."""
         self.limit = 2 * self.limit
         self.progress_ns = self.seen_ns
         self.base_ns = 0

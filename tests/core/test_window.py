@@ -37,7 +37,7 @@ class Load:
         done, in_flight = 0, []
         while self.cluster.now_ns < began_ns + ms * MS:
             if self.light is not None:
-                assert self.light.ask(Op.GET, b"light", {}, wait_ms=0)[0] == Op.FOUND
+                self.ask_light()
             in_flight.append(self.member.node.coordinator.budget.in_flight)
             self.wait(self.sync_ms + in_flight[-1] / self.writes_per_ms)
             self.sync()
@@ -46,6 +46,9 @@ class Load:
             done += len(responses)
             self.send(len(responses))
         return done * MS / (self.cluster.now_ns - began_ns), median(in_flight)
+
+    def ask_light(self):
+        assert self.light.ask(Op.GET, b"light", {}, wait_ms=0)[0] == Op.FOUND
 
     def wait(self, ms):
         steps = int(ms // 10) + 1
@@ -93,6 +96,8 @@ def test_work_that_is_stuck_holds_up_other_requests_only_for_a_moment():
     load = Load(sync_ms=1, writes_per_ms=10, has_light=True)
     load.run(200)
     stuck = load.member.node.coordinator.budget.in_flight
-    load.wait(250)
+    for _ in range(25):
+        load.wait(10)
+        load.ask_light()
     assert stuck < 100
     assert load.member.node.coordinator.budget.in_flight == DEPTH
