@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from dynafast.cli.durations import Duration
-from dynafast.cli.main import Exit
+from dynafast.cli.main import CommandGroup, Exit
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import print_json, print_table, print_text, warn
 from dynafast.text.wording import duration_text, key_text, parse_size, size_text
@@ -31,7 +31,7 @@ class Amount(click.ParamType[int]):
         return number
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def limit() -> None:
     """Limit the rates and the stored bytes of a prefix.
 

@@ -46,7 +46,8 @@ def test_every_option_for_several_addresses_keeps_them_all(monkeypatch):
             assert found == NODES, command.name
             with monkeypatch.context() as patch:
                 patch.setenv(f"DYNAFAST_{option.name.upper()}", ", ".join(NODES))
-                expected = () if command.name == "bench" else NODES  # it loads only a cluster that is named
+                # These two work without a cluster too, so they touch only one that is named.
+                expected = () if command.name in ("bench", "revoke") else NODES
                 assert parsed(command)[option.name] == expected, command.name
 
 
