@@ -141,6 +141,7 @@ cdef class Exchange(Steps):
     Attributes:
         has_second_try: if the outcome stays unknown, the caller sends a new write, which needs fewer replicas than a
             retry. So this one waits for its quorum only for `QUORUM_WAIT_S`, and as an update not for a silent home.
+            Nor does it wait at a node that may be relaying it to one: the error's details then have ``held_up``.
         is_second_try: this is such a new write. It waits as a retry does, but in a split only for half of that time.
             If its own outcome is unknown there, it does not wait, because another new write follows.
 
@@ -303,6 +304,8 @@ cdef class Exchange(Steps):
             _hold_while_stalled(core, address)
         self.ticket = core.send(address, self.request, self.deadline, self.owner)
         self.listen_at = now + quiet_s((<Ticket>self.ticket).link) if choice.only is None else _FOREVER
+        if self.has_second_try and choice.is_update() and _may_be_relayed(core, self.key, address):
+            self.hedge_at = now + LATE_S
         return True
 
     cdef bint waits(self) except -1:
@@ -324,7 +327,7 @@ cdef class Exchange(Steps):
             self.core.examine(ticket, self.patience_s)
             self.look_at = now + self.patience_s
         if now >= self.hedge_at:
-            self.hedge_at = hedge_time(self.core, self.ticket)
+            self.hedge_at = _leave_relay(self, now) if self.effect else hedge_time(self.core, self.ticket)
         if now >= self.hedge_at:
             self.hedge_at = _FOREVER
             self.race = race_late_read(self, now)
@@ -659,6 +662,30 @@ cdef int _hold_while_stalled(Core core, str address) except -1:
         link.unconfirmed = True
         link.put_ping()
     return 0
+
+
+cdef bint _may_be_relayed(Core core, bytes key, str address) except -1:
+    """Whether the node at *address* may not be the home of *key*. What the ring says of dead and slow ones can be old."""
+    cdef tuple replicas = () if core.ring is None else core.ring.serving(key)
+    return not replicas or address != replicas[0] or not core.ring.slow.isdisjoint(replicas)
+
+
+cdef double _leave_relay(Exchange exchange, double now) except? -1:
+    """Raise WriteUncertainError if a put that `_may_be_relayed` is late. Otherwise return when to call this again.
+
+    Its node responds to PINGs while it waits for a silent home, so only the delay shows that.
+    """
+    cdef Ticket ticket = exchange.ticket
+    cdef double due
+    if ticket.is_settled():
+        return _FOREVER
+    if not ticket.handed:
+        return now + LATE_S
+    due = ticket.handed_at + max(LATE_S, 2 * quiet_s(ticket.link), 4 * ticket.link.trip_s)
+    if now < due:
+        return due
+    exchange.core.ring_stale = True
+    raise WriteUncertainError(f"outcome unknown: {exchange.address} may wait for the key's home", {"held_up": True})
 
 
 cdef bint _may_pass(Exchange exchange, error) except -1:

@@ -36,6 +36,7 @@ class Increments:
         is_open: whether further increments may join.
         lane: the lane with their sum in it, once a put of it may have been sent.
         outcome: the acknowledgement or the error; None while a caller that has time left should try.
+        is_held_up: whether a put was late at a node that may have relayed it to a silent home.
     """
 
     amounts: list[int] = field(default_factory=list)
@@ -43,6 +44,7 @@ class Increments:
     is_open: bool = True
     lane: Lane | None = None
     outcome: PutResult | DynafastError | None = None
+    is_held_up: bool = False
 
 
 class Added(NamedTuple):
@@ -103,9 +105,10 @@ def _send_until_known(
     for tries in range(1, TRIES_MAX + 1):
         try:
             return (yield from _send(call, window, key, batch, options))
-        except WriteUncertainError:
+        except WriteUncertainError as error:
             if batch.outcome is not None or not call.has_time(0.0) or tries == TRIES_MAX:
                 raise
+            batch.is_held_up |= "held_up" in error.details
 
 
 def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, options: Options) -> CounterSteps[None]:
@@ -117,7 +120,7 @@ def _send(call: Call, window: CounterWindow, key: bytes, batch: Increments, opti
     """
     memory, before = memory_of(call._core), None
     batch.is_open = False
-    by_read = has_silent_home(call._core, window.series.items.head)
+    by_read = batch.is_held_up or has_silent_home(call._core, window.series.items.head)
     if batch.lane is None:
         before = yield from _take_lane(call, memory, window, key, by_read=by_read)
         batch.totals = list(accumulate(batch.amounts, initial=before.total))
