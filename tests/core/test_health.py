@@ -176,6 +176,7 @@ def test_a_node_that_is_cut_off_steps_down_and_returns_slowly(all_atomic):
     assert b"role:slave" in back.ask(b"INFO", b"replication")
     assert "UNAVAILABLE" in str(back.ask(b"SET", b"key", b"value"))
     cluster.run_until(lambda: back.connection.lost, limit_ms=4_000)
+    run_ms(cluster, 2_000)
     heal(cluster)
     run_ms(cluster, 5_000)
     assert master(sick, all_atomic=all_atomic) in {1, 2}
@@ -259,6 +260,15 @@ def test_a_redis_client_leaves_a_node_that_is_cut_off_within_1200_ms_each_time(c
         assert master(sick, all_atomic=all_atomic) is None
         assert isinstance(pipe.answers()[0], resp.Error)
         heal(cluster)
+
+
+def test_a_redis_client_that_connects_to_an_isolated_node_leaves_it_too():
+    cluster = with_ports(3)
+    cut(cluster, 0, [1, 2])
+    run_ms(cluster, 1_100)
+    for _ in range(5):
+        pipe = RedisPipe(cluster.members[0])
+        cluster.run_until(lambda pipe=pipe: pipe.connection.lost, limit_ms=1_150)
 
 
 def test_a_change_that_an_isolated_node_has_given_up_is_not_applied_later():

@@ -184,7 +184,7 @@ class HealthMonitor(BackgroundTask):
 
     def note_isolation(self) -> None:
         """This node hears no other machine, so its Redis clients should not wait for the next regular verdict."""
-        if not self.stepped_down:
+        if self.fault is not Fault.CUT_OFF:
             self._check_ns = self.runner.now_ns
             self.tick_by(self._check_ns)
 

@@ -20,6 +20,9 @@ from dynafast.protocol.address import Address, host_of
 # A load balancer keeps sending clients back until its probes have failed, so connections are closed repeatedly.
 CLOSE_AGAIN_NS = 3_000_000_000
 
+# An isolated node can serve nothing, so a client that has only just connected must not stay for that long.
+ISOLATED_CLOSE_AGAIN_NS = 500_000_000
+
 
 class Master(NamedTuple):
     """The node that the clients of a port should use. If it is *down*, they should ask another sentinel."""
@@ -101,4 +104,5 @@ class Failover:
             named_ns = self._named_ns.get(setting)
             if named_ns is None or (closed_ns is not None and closed_ns >= named_ns + CLOSE_AGAIN_NS):
                 return False
-        return fault is not None and (closed_ns is None or now_ns >= closed_ns + CLOSE_AGAIN_NS)
+        again_ns = ISOLATED_CLOSE_AGAIN_NS if self._cluster.is_isolated else CLOSE_AGAIN_NS
+        return fault is not None and (closed_ns is None or now_ns >= closed_ns + again_ns)
