@@ -400,7 +400,7 @@ cdef class Core:
             else:
                 addresses = self.ring.addresses
                 start = self.random.randrange(len(addresses)) if addresses else 0
-                addresses = addresses[start:] + addresses[:start]
+                addresses = _other_hosts_first(self, addresses[start:] + addresses[:start], tried)
             for address in addresses:
                 if address in tried:
                     continue

@@ -27,6 +27,9 @@ cdef double LOOK_SHARE = 0.125      # of the silence so far, between two looks a
 # Otherwise the client would meet the next fault in debt.
 cdef double FAULT_S = 0.3
 
+# Peers take up to a second to suspect a silent home. Its updates then wait for the next read of the ring as well.
+cdef double WITNESS_RING_PAUSE_S = 0.1
+
 
 cdef double quiet_s(Link link) noexcept:
     """Return for how long nothing may arrive before step 1."""
@@ -150,6 +153,24 @@ cdef bint _skips(Core core, str address, double now) except -1:
     return True
 
 
+cdef tuple _other_hosts_first(Core core, tuple addresses, tried):
+    """Move the nodes to the end that may share a machine with one that is out, or is in *tried* and being checked.
+
+    The workers of a machine fail together, so none of them makes a good witness or hedge for another.
+    """
+    cdef Link link
+    cdef bint is_checked
+    cdef set partners
+    for link in core.links.values():
+        is_checked = link.silence is not None or (link.isolation is not None and not link.isolation.own.is_settled())
+        if link.silent or link.cut_off or (is_checked and link.address in tried):
+            # The node itself keeps its place, since `_skips` must look at it from time to time.
+            partners = core.ring.partners(link.address) | {link.address}
+            others = [address for address in addresses if address not in partners]
+            addresses = tuple([address for address in addresses if address in partners] + others)
+    return addresses
+
+
 cdef bint _has_witness(Core core, Link link, Silence silence, bytes key, double now) except -1:
     """Whether another node has responded promptly. If it was slow, or remains silent itself, ask again.
 
@@ -214,7 +235,7 @@ cdef bint _ask_witness_for_ring(Core core, Link link) except -1:
     cdef double now = core.now()
     if witness is None or witness.link.state != OPEN or is_out(core, witness.link):
         return False
-    if now - core.ring_asked_at < RING_PAUSE_S:
+    if now - core.ring_asked_at < WITNESS_RING_PAUSE_S:
         return True
     if core.ring_ticket is not None:
         if core.ring_ticket.link is witness.link or core.ring_ticket.link.heard_at > core.ring_asked_at:

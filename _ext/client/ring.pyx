@@ -75,6 +75,17 @@ cdef class RingMap:
             raise IndexError(partition)
         return self.rows[partition] or self.row(partition)
 
+    def partners(self, str address):
+        """Return the addresses that share a partition with a node. They are on other hosts, if there are enough."""
+        cdef Py_ssize_t place, first
+        cdef int wanted = self.addresses.index(address) if address in self.addresses else -1
+        cdef set indexes = set()
+        for place in range(len(self.rows) * self.replicas):
+            if self.index(place) == wanted:
+                first = place - place % self.replicas
+                indexes.update([self.index(first + i) for i in range(self.replicas)])
+        return {self.addresses[index] for index in indexes - {wanted, _NO_NODE}}
+
     cpdef tuple nearest(self, bytes key):
         """Return what `serving` does, but the nodes in the client's zone first."""
         cdef Py_ssize_t partition

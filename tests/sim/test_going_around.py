@@ -207,3 +207,44 @@ def test_the_feed_passes_a_faulty_machine(fault, existing):
         recover()
         stage.user.call(overwrite)
         keys.add(KEY)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_an_increment_does_not_wait_at_a_node_that_relays_it_to_a_frozen_home(is_deleted):
+    stage = Stage()
+    series = Series(KEY, tuning=LASTING)
+    home = stage.holders(series.items.head)[0]
+    for _ in range(2):
+        # The client learns that the home is dead, and not that it has returned.
+        recover = stage.strike(KILLED, series.items.head)
+        for _ in range(4):
+            delete(stage, KEY)
+            add(stage, series, 100)
+            stage.wait(0.3)
+        recover()
+        assert home.address in stage.user.core.ring.dead
+        if is_deleted:
+            stage.program().call(lambda call: call.delete_page(Items(KEY, atomic=False), None))
+        recover = stage.strike(FROZEN, series.items.head)
+        assert add(stage, series, 1) < 300
+        recover()
+        assert stage.user.call(lambda call: calls.read(call, series, {"r": 3})).value() == (1 if is_deleted else 101)
+
+
+@pytest.mark.parametrize("fault", [FROZEN, CUT_FROM_CLIENTS])
+def test_a_request_without_a_key_is_hedged_to_another_machine(fault):
+    stage = Stage(nodes=9, workers=3)
+    home = stage.holders(KEY)[0]
+    machine = {host.address for host in stage.hosts if host.label == home.label}
+    stage.strike(fault, KEY)
+    stage.user.call(overwrite)
+    assert stage.user.core.is_silent(home.address)
+    assert machine.isdisjoint(stage.user.core.choose(None, (home.address,), False) for _ in range(100))
+
+
+def test_an_update_beside_a_frozen_home_takes_at_most_1200_ms_whenever_the_last_heartbeat_was():
+    for delay_ms in range(0, 300, 60):
+        stage = Stage()
+        stage.wait(delay_ms / 1000)
+        stage.strike(FROZEN, KEY)
+        assert stage.took_ms(append) <= 1200

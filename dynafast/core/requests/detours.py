@@ -20,8 +20,10 @@ class Detours:
         self._left: set[Peer] = set()
 
     def avoids(self, peer: Peer) -> bool:
-        """Whether to ask *peer* only as a last resort."""
-        return peer in self._left or is_silent(peer)
+        """Whether to ask *peer* only as a last resort. The workers of a machine mostly fall silent together."""
+        if peer in self._left or is_silent(peer):
+            return True
+        return any(other.host == peer.host and is_silent(other) for other in self._silence.cluster.view.peers)
 
     def in_turn(self, peers: Iterable[Peer]) -> Iterator[Peer]:
         """Yield the other nodes among *peers* that are usable. One that is or falls silent gets a turn at the end."""
