@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from dynafast.cli.sim import sim
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.sla.faults import CUT_FROM_BOTH, CUT_FROM_PEERS, FROZEN, KILLED, SLOW_DISK
+from dynafast.sim.sla.faults import CUT_FROM_BOTH, CUT_FROM_CLIENTS, CUT_FROM_PEERS, FROZEN, KILLED, SLOW_DISK
 from dynafast.sim.sla.kinds import KINDS, UPDATE, LibraryKind
 from dynafast.sim.sla.limits import FaultPeriod, TimedCall, worst_misses
 from dynafast.sim.sla.run import REPETITIONS, draws_sla, simulate_sla
@@ -38,6 +38,9 @@ def test_a_call_that_needs_the_faulty_machine_fails_the_run(monkeypatch, fault):
         (UPDATE, FROZEN, 11, 1201, {}, True),
         (UPDATE, FROZEN, 21, 301, {}, True),
         (UPDATE, FROZEN, 11, 301, {"is_homed": False}, True),
+        (UPDATE, CUT_FROM_PEERS, 11, 1200, {}, False),
+        (UPDATE, CUT_FROM_BOTH, 11, 1201, {}, True),
+        (UPDATE, CUT_FROM_CLIENTS, 11, 301, {}, True),
         (UPDATE, KILLED, 11, 301, {}, True),
         ("SET", CUT_FROM_PEERS, 11, 1200, {"is_local": True}, False),
         ("SET", CUT_FROM_PEERS, 11, 1201, {"is_local": True}, True),

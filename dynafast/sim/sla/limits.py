@@ -14,7 +14,9 @@ LIMIT_NS = 300 * MS
 STEP_DOWN_NS = 1200 * MS
 
 # Only a key's home checks its updates, so other nodes wait until the lease of a frozen one has ended.
+# They cannot tell it from one that is cut off from them, and a shorter lease leaves siblings.
 TAKEOVER_NS = 1200 * MS
+TAKEN_OVER = frozenset({FROZEN, CUT_FROM_PEERS, CUT_FROM_BOTH})
 
 # Under these faults a machine sends its own Redis clients nothing, so they wait for their sockets' timeouts.
 SILENCING = frozenset({FROZEN, CUT_FROM_CLIENTS, CUT_FROM_BOTH})
@@ -58,7 +60,7 @@ def limit_ns(call: TimedCall, fault: str, periods: list[FaultPeriod]) -> int:
     if any(call.began_ns < period.end_ns and call.ended_ns > period.begin_ns for period in periods):
         if call.is_local and fault == CUT_FROM_PEERS:
             return STEP_DOWN_NS
-        if call.kind == UPDATE and call.is_homed and fault == FROZEN:
+        if call.kind == UPDATE and call.is_homed and fault in TAKEN_OVER:
             return TAKEOVER_NS
     return LIMIT_NS
 

@@ -13,7 +13,7 @@ from dynafast.sim.recorder import Recorder
 from dynafast.sim.run import Result, Simulation, carry_out, seldom_collected
 from dynafast.sim.sla import limits
 from dynafast.sim.sla.callers import Callers
-from dynafast.sim.sla.faults import KILLED, MACHINE_FAULTS, SLOW_DISK
+from dynafast.sim.sla.faults import CUT_FROM_CLIENTS, FROZEN, KILLED, MACHINE_FAULTS, SLOW_DISK
 from dynafast.sim.sla.kinds import KINDS
 
 NODES_MIN = 3
@@ -28,7 +28,7 @@ TWO_WORKERS_SHARE = 0.3  # of the runs that have enough nodes for three such mac
 ORDINARY_ONE_IN = 10  # of the ordinary seeds, which add an SLA run
 
 # Those seeds must pass. Some calls miss their limit beside the other faults, as ``dynafast sim --sla`` shows.
-ORDINARY_FAULTS = (KILLED, SLOW_DISK)
+ORDINARY_FAULTS = (KILLED, FROZEN, CUT_FROM_CLIENTS, SLOW_DISK)
 
 
 class SlaSimulation(Simulation):
