@@ -63,7 +63,7 @@ class SimulatedClient(dynafast.Client):
     def _tuned(self, _defaults, **_resolver):
         return self
 
-    def _run(self, begin):
+    def _run(self, begin, *, size=0):
         tab = _tab.get()
         tab.stop()
         return tab.server.call(lambda call: begin(call.tuned(None, self._defaults)))
