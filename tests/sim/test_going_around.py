@@ -128,6 +128,18 @@ def test_a_node_whose_peers_are_distant_is_not_cut_off(trip_ms):
     assert stage.user.core.hedging.hedges == hedges
 
 
+def test_a_node_that_is_alone_in_a_distant_zone_is_not_cut_off():
+    stage = Stage(replicas=2)
+    home = stage.holders(KEY)[0]
+    links = [{home.name, other.name} for other in stage.besides(home)]
+    stage.sim.network.distance_ns = lambda one, other: 150 * MS * ({one, other} in links)
+    stage.wait(5)
+    hedges = stage.user.core.hedging.hedges
+    for _ in range(3):
+        assert stage.took_ms(overwrite) >= 300
+    assert stage.user.core.hedging.hedges == hedges
+
+
 def test_updates_are_relayed_to_a_home_that_only_their_client_cannot_reach():
     stage = Stage()
     rival = stage.program()

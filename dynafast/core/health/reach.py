@@ -1,7 +1,7 @@
 """Tells a client whether this node hears its peers, by sending them a PING. This is the indirect probe of SWIM.
 
-A client asks only while one of its requests is late. ``_ext/client/core_reach.pxi`` draws the conclusions, so nothing
-here measures time. Requests about the same member share their PINGs, however many clients ask.
+A client asks only while one of its requests is late. ``_ext/client/core_reach.pxi`` draws the conclusions, so no PING
+is timed here. Requests about the same member share their PINGs, however many clients ask.
 """
 
 from functools import partial
@@ -18,6 +18,9 @@ PING_MS = 1000
 
 # A single peer could be the faulty machine itself.
 HOSTS_ASKED = 3
+
+# A client waits twice as long for the response, since it knows nothing of the distances between nodes.
+DISTANT_NS = 25_000_000
 
 
 class Reach(RequestHandler):
@@ -69,7 +72,19 @@ class Reach(RequestHandler):
         if name is not None:
             return any(peer.me for peer in members)
         is_held_up = self.runner.progress.holds_up_responses
-        return not members or any(peer.usable and is_held_up(peer, self.runner.now_ns) for peer in members)
+        if not members or any(peer.usable and is_held_up(peer, self.runner.now_ns) for peer in members):
+            return True
+        return self._hears_only_distant(members)
+
+    def _hears_only_distant(self, members: list[Peer]) -> bool:
+        """Whether some members are not overdue, but all of those are too distant for a client to await their PING."""
+        distances_ns = []
+        for peer in members:
+            distance_ns = self.cluster.distances_ns.get(peer.id, 0)
+            waited_ns = self.runner.now_ns - peer.owed_ns if peer.owed_ns > peer.heard_ns else 0
+            if peer.usable and waited_ns < 2 * (distance_ns + DISTANT_NS):
+                distances_ns.append(distance_ns)
+        return min(distances_ns, default=0) > DISTANT_NS
 
 
 def _best_of_each_host(members: list[Peer]) -> list[Peer]:
