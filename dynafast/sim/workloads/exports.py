@@ -7,7 +7,8 @@ from io import BytesIO
 from math import inf
 from pathlib import Path
 from random import Random
-from tempfile import TemporaryDirectory
+from shutil import rmtree
+from tempfile import mkdtemp
 
 from dynafast.client.calls import Call
 from dynafast.client.calls.apply import states_in
@@ -78,14 +79,15 @@ class ExportFile:
         process.kill()
 
     def _run(self) -> Job[Exported]:
-        with TemporaryDirectory() as directory:
-            path = Path(directory, "export")
+        # A run that fails leaves this generator to the garbage collector, of which a TemporaryDirectory would warn.
+        path = Path(mkdtemp(), "export")
+        try:
             if self.data:
                 path.write_bytes(self.data)
-            try:
-                return (yield from export(path, b"", self._meter, lines=self._as_lines))
-            finally:
-                self.data = path.read_bytes() if path.exists() else b""
+            return (yield from export(path, b"", self._meter, lines=self._as_lines))
+        finally:
+            self.data = path.read_bytes() if path.exists() else b""
+            rmtree(path.parent)
 
     def finish(self) -> None:
         """Run the export to its end, which must succeed."""
