@@ -180,12 +180,14 @@ cdef class Branch:
 cdef class Gate:
     """The limits of one node. *handler* tells the time."""
 
-    def __init__(self, Handler handler not None):
-        self.handler = handler
+    def __cinit__(self):
         self.root = Branch()
         self.rules = {}
         self.full = {}
         self.unreported = []
+
+    def __init__(self, Handler handler not None):
+        self.handler = handler
 
     def use(self, dict rules not None):
         """Enforce these `PrefixRule` objects, by pattern. One that was in force before keeps its state."""
