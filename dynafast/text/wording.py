@@ -3,7 +3,6 @@
 import math
 import re
 from collections.abc import Mapping, Sequence
-from decimal import Decimal
 from typing import Any
 
 from dynafast.protocol.tables import JANITOR_KEY, shard_of
@@ -45,6 +44,8 @@ def size_text(size: int) -> str:
 
 def parse_size(text: str) -> int | None:
     """Return the bytes in a text such as "500", "1.5 MB" or "2GiB"; None if it is no size."""
+    from decimal import Decimal  # here: few programs need it
+
     found = _SIZE.fullmatch(text)
     if found is None:
         return None
