@@ -30,7 +30,7 @@ def write(directory, page, summary=SUMMARY):
         writer = files.Writer(file)
         head = blocks.MARK + struct.pack(">IQ", len(payload), xxhash.xxh3_64_intdigest(payload))
         writer.size += file.write(head + payload)
-        writer._keys = 1
+        writer.keys = 1
         writer.finish(summary)
     with (directory / files.INDEX).open("wb") as file:
         files.write_index(file, 1, 1)

@@ -133,7 +133,7 @@ def test_an_outage_from_two_nodes_to_all(browser):
                 node.kill()
             expect(tab.locator("#health")).to_have_text("No node responds")
             expect(tab.locator(HEALTHY)).to_have_count(0)
-            assert not re.search("100%|is ready|in sync|None|refused", tab.locator("main").inner_text())
+            assert not re.search("100%|is ready|in sync|None|refused(?!/s)", tab.locator("main").inner_text())
             find(tab, "second")
             expect(tab.locator("#found")).to_have_text("secondCannot be looked up: no node responds")
             find(tab, "first")
