@@ -192,6 +192,9 @@ cdef class Gate:
     def use(self, dict rules not None):
         """Enforce these `PrefixRule` objects, by pattern. One that was in force before keeps its state."""
         cdef PrefixRule rule
+        for rule in rules.values():
+            if rule is None or rule.head is None:
+                raise TypeError("each rule must be a PrefixRule that is set up")
         self.rules = rules
         self.root = Branch()
         self.tracked = 0

@@ -9,6 +9,8 @@ import sysconfig
 from pathlib import Path
 from typing import NamedTuple
 
+from dynafast.system.files import private
+
 LIBRARY = Path(__file__).with_name("preload") / f"slow_disk{sysconfig.get_config_var('EXT_SUFFIX')}"
 VARIABLE = "DYNAFAST_TEST_DISK"
 
@@ -31,7 +33,8 @@ class SlowDisk:
     def __init__(self, path: Path) -> None:
         self._path = path.absolute()
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(bytes(_SHARED.size))
+        with open(path, "wb", opener=private) as file:
+            file.write(bytes(_SHARED.size))
 
     def variables(self) -> dict[str, str]:
         """Return the environment variables that make a process obey the delays."""

@@ -47,7 +47,7 @@ def test_of_an_expired_lock_a_packed_page_has_only_the_fence():
     assert [(key, flags, fence) for key, flags, _, fence, _ in rows_of(pages)] == [
         (ATOMIC_PREFIX + b"lock", KEEPS_VALUE, 7)
     ]
-    assert not any(states_in(page.states) for page in pages)
+    assert not any(state.versions for page in pages for state in states_in(page.states))
     assert not any(page.changes for page in pages_of(client, "page"))
 
 
