@@ -18,20 +18,19 @@ from dynafast.sim.sla.run import STARTED_NS
 from dynafast.sim.workloads.counters import LASTING
 from dynafast.sim.workloads.programs import Program, Sleep
 
-NUMBERS = count()
-
 
 class Stage(ScenarioCluster):
     """Three machines, and a client that has used each of them."""
 
     def __init__(self, **options):
         super().__init__(**{"nodes": 3} | options)
+        self._numbers = count()
         self.begin()
         self.wait(STARTED_NS / SECOND)
         self.user = self.program()
 
     def program(self):
-        program = Program(self.sim, f"user {next(NUMBERS)}", timeout_ms=5000)
+        program = Program(self.sim, f"user {next(self._numbers)}", timeout_ms=5000)
         for number in range(20):
             program.call(lambda call, number=number: call.get(b"%d" % number))
         return program

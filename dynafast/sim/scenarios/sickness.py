@@ -18,7 +18,7 @@ def one_node_starved(cluster: ScenarioCluster) -> None:
 
 @shaped(nodes=3)
 def one_link_narrow(cluster: ScenarioCluster) -> None:
-    """A node returns behind a link on which one hint takes nine seconds. All clients are served, and it catches up."""
+    """A node returns behind a link on which one hint takes 14 seconds. All clients are served, and it catches up."""
     cluster.sim.wait(SickRun(cluster.sim, cluster.hosts[0], _narrowest, behind=True).unrest)
 
 
@@ -42,5 +42,5 @@ def one_node_overloaded(cluster: ScenarioCluster) -> None:
 
 def _narrowest(sim: SimulatedCluster, host: Host, rng: Random) -> Cure:
     cure = narrowed(sim, host, rng)
-    sim.network.rates[host.name] = min(NARROW_RATES)
+    sim.network.rates[host.name] = int(min(NARROW_RATES) / 1.5)
     return cure
