@@ -119,7 +119,7 @@ lint: build $(VENV)/lint
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	PYTHONPATH=. $(BIN)/stubtest dynafast._ext bench._ext --allowlist tests/stubtest.allow
-	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint --max-line-length 120 $(filter-out %.pyi $(shell cat tests/cython-lint.allow),$(SOURCES) $(BENCH_SOURCES))
+	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint --max-line-length 120 $(filter-out %.pyi %.c $(shell cat tests/cython-lint.allow),$(SOURCES) $(BENCH_SOURCES))
 	$(BIN)/python -m pytest --quiet --suite lint
 
 # The blocking client, from the asynchronous one.
