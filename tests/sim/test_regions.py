@@ -158,6 +158,9 @@ def test_renewals_in_flight_do_not_keep_a_deleted_table(monkeypatch: pytest.Monk
     regions = Regions(24)
     far, deleting = regions.gateway(REGIONS[1]), regions.near
     regions.use_tables(far)
+    # These open all connections, so that no hedge finds a quicker one.
+    for number in range(30):
+        far.call(lambda call, number=number: call.get(b"%d" % number))
     for end in far._ends.values():
         end.far.extra_ns = 400 * MS  # its responses are older than a lease
     regions.wait(1)

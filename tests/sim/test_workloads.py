@@ -10,6 +10,7 @@ from dynafast.client.results import PutResult
 from dynafast.protocol.limits import REPLICAS_MAX_COUNT
 from dynafast.sim.draw import WORKLOADS, draw, draw_quorums, draw_workloads
 from dynafast.sim.machines.world import World
+from dynafast.sim.registry import bugs
 from dynafast.sim.run import simulate
 
 
@@ -37,7 +38,6 @@ def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
         ("mirror-over-any-data", ["standby"], "mirror-keeps-promoted"),
         ("promote-stream-without-feed", ["standby", "dynamodb"], "promotion-works"),
         ("increment-on-known-corruption", ["feed", "backup"], "backups-work"),
-        ("import-overwrites", ["backup"], "import-keeps-writes"),
         ("sweep-without-fence", ["dynamodb"], "swept"),
         ("refusal-expires-silently", ["feed", "dynamodb"], "stream-once"),
     ],
@@ -45,6 +45,13 @@ def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
 def test_a_workload_finds_an_injected_bug_without_any_fault(bug: str, workloads: list[str], invariant: str) -> None:
     result = simulate(2, nodes=3, ops=20, faults=frozenset(), workloads=workloads, bugs=[bug])
     assert str(result.violation).startswith(f"{invariant}:")
+
+
+def test_drawn_seeds_find_an_import_without_its_condition():
+    """An import reads before it writes, so only a race with a user shows the bug."""
+    options = {"nodes": 3, "ops": 20, "faults": frozenset(), "workloads": ["backup"], "bugs": ["import-overwrites"]}
+    violations = (simulate(seed, **options).violation for seed in range(1, 30))
+    assert bugs()["import-overwrites"].explains(next(filter(None, violations)))
 
 
 def test_some_seeds_combine_workloads_and_all_do_on_request():
