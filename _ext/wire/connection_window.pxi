@@ -7,7 +7,7 @@
 # TCP Vegas. By Little's law, the *base* is the time that work takes while there is no queue. The window is twice the
 # work that finishes in that time. It doubles while the delay stays at the base, and stops once the delay has doubled.
 
-from cpython.pyport cimport PY_SSIZE_T_MAX
+from libc.stdint cimport INT32_MAX
 
 cimport cython
 
@@ -64,11 +64,11 @@ cdef class _Window:
         if now_ns >= self.heavy_until_ns:
             self.seen_ns = self.progress_ns = now_ns
             self.rate = budget.rate
-            self.lowest = PY_SSIZE_T_MAX
+            self.lowest = INT32_MAX
             self.begin_cycle(budget)
         self.heavy_until_ns = now_ns + MEMORY_NS
         if budget.in_flight < self.limit:
-            self.lowest = PY_SSIZE_T_MAX
+            self.lowest = INT32_MAX
             return False
         if not conn.admitted:
             return False
