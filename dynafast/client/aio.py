@@ -36,7 +36,6 @@ from dynafast.client.transports import new_transport, run_tuned
 from dynafast.client.typed.aio import AsyncOverwritingView, AsyncTypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
-from dynafast.client.usage import Survey
 from dynafast.errors import DynafastError
 
 if TYPE_CHECKING:
@@ -685,6 +684,8 @@ class AsyncClient(AsyncLifecycle):
             limit: the length of each list in the result.
             whole: read all partitions. By default, the totals are estimated from a sample.
         """
+        from dynafast.client.usage import Survey  # here: few programs need it
+
         survey = Survey(prefix, separators=separators, depth=depth, limit=limit, whole=whole)
         while not survey.is_done:
             await self._run(survey.read_next)

@@ -37,7 +37,6 @@ from dynafast.client.transports import new_transport, run_tuned
 from dynafast.client.typed.blocking import OverwritingView, TypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
-from dynafast.client.usage import Survey
 from dynafast.errors import DynafastError
 
 if TYPE_CHECKING:
@@ -681,6 +680,8 @@ class Client(Lifecycle):
             limit: the length of each list in the result.
             whole: read all partitions. By default, the totals are estimated from a sample.
         """
+        from dynafast.client.usage import Survey  # here: few programs need it
+
         survey = Survey(prefix, separators=separators, depth=depth, limit=limit, whole=whole)
         while not survey.is_done:
             self._run(survey.read_next)
