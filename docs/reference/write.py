@@ -34,7 +34,7 @@ earlier one must list it as a present or former member. Otherwise the command re
 The servers `web` and `dynamodb` treat all their addresses as one list.
 
 """
-COMMON_MIN = 4  # commands with the same option, from which on it is described once for all
+COMMON_MIN = 3  # commands with the same option, from which on it is described once for all
 NOTE = "<!-- Generated from the code by `make reference`. -->\n\n"
 
 REDIS_FAMILIES = {
@@ -62,10 +62,19 @@ SHARED_OPTIONS = {
     "float | timedelta | None": ("timeout", "ttl"),
 }
 
+# Sets of keyword options that many methods take. A signature that has a whole set shows only its name.
+OPTION_SETS = {
+    "range_options": ("start", "stop", "prefix", "r", "pr", "sloppy", "degrade", "reverse", "limit", "timeout"),
+    "quorums": ("r", "w", "pr", "pw", "dw", "sloppy", "degrade"),
+    "write_quorums": ("w", "pw", "dw", "sloppy", "degrade"),
+    "read_quorums": ("r", "pr", "sloppy", "degrade"),
+}
+
 # Base classes without a section of their own.
 _INLINED = ("Server", "Lifecycle", "_Keys", "_Bulk", "_Ordinary", "_Atomic", "_Map", "BaseSessions")
 _SECTION = re.compile(r"^(Args|Attributes|Raises|Returns|Yields):$")
 _ITEM = re.compile(r"^ {4}(?! )([\w`, *]+): ")  # a deeper line continues the item above
+_DEFAULT = re.compile(r"  \[default: ([^];]+)]$")
 _MODULE = re.compile(r"\b(?:[a-z_]+\.)+(?=[A-Z])")
 
 
@@ -146,9 +155,31 @@ def _simulator() -> str:
         + _bugs("Cython", is_compiled=True)
         + "## Code probes\n\n[Rules](../internals/simulation.md#reached-rules) that have a probe of their own.\n\n"
         + _table(("probe", "what has happened"), *((f"`{name}`", text) for name, text in PROBES.items()))
-        + "## Excuses\n\nWhat the checkers [tolerate](../internals/simulation.md#excuses), by its name in reports.\n\n"
-        + _table(("excuse", "its sentence"), *((f"[`{one.label}`](../{one.page})", one.sentence) for one in Excuse))
+        + _excuses()
     )
+
+
+def _excuses() -> str:
+    """Return the section on excuses. It links to their sentences instead of repeating them."""
+    groups: dict[str, list[str]] = defaultdict(list)
+    for excuse in Excuse:
+        heading = _heading_above(excuse.sentence, FOLDER.parent / excuse.page)
+        anchor = re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+        groups[f"[{heading}](../{excuse.page}#{anchor})"].append(f"`{excuse.label}`")
+    return (
+        "## Excuses\n\nWhat the checkers [tolerate](../internals/simulation.md#excuses), by its name in reports.\n"
+        "[`excuses.py`](../../dynafast/sim/checks/excuses.py) quotes the sentence that allows each.\n\n"
+        + _table(("allowed by", "excuses"), *((link, ", ".join(names)) for link, names in groups.items()))
+    )
+
+
+def _heading_above(sentence: str, page: Path) -> str:
+    """Return the heading of the section that has a sentence, which is given without its markup."""
+    text = re.sub(r"\[([^]]*)]\([^)]*\)", r"\1", page.read_text(encoding="utf-8"))
+    for section in re.split(r"^#+ ", re.sub("[*`]", "", text), flags=re.MULTILINE):
+        if sentence in " ".join(section.split()):
+            return section.partition("\n")[0]
+    raise LookupError(f"{page} lacks the sentence of an excuse: {sentence}")
 
 
 def _bugs(language: str, *, is_compiled: bool) -> str:
@@ -190,6 +221,18 @@ def _common_options(commands: Iterable[list[tuple[str, str]]]) -> list[tuple[str
     return sorted(usual.items())
 
 
+def _mention(name: str, meaning: str, common: dict[str, str]) -> str | None:
+    """Return how a command names a common option, with its own default if that differs; None if it is not common."""
+    usual = common.get(name)
+    if usual is None or _DEFAULT.sub("", usual) != _DEFAULT.sub("", meaning):
+        return None
+    flag = f"`{name.strip('`').split()[0]}`"
+    if meaning == usual:
+        return flag
+    default = _DEFAULT.search(meaning)
+    return default and f"{flag} (default: {default[1]})"
+
+
 def _commands() -> str:
     commands = dict(_all_commands(cli, "dynafast"))
     options = {path: _options(command, path) for path, command in commands.items()}
@@ -202,8 +245,9 @@ def _commands() -> str:
         usage = " ".join(command.collect_usage_pieces(click.Context(command)))
         synopsis = "" if usage == "[OPTIONS]" else f"```text\n{path} {usage}\n```\n\n"
         text += f"## {path}\n\n{synopsis}{inspect.cleandoc(command.help or '')}\n\n"
-        own = [option for option in options[path] if option not in common]
-        shared = [f"`{name.strip('`').split()[0]}`" for name, meaning in options[path] if (name, meaning) in common]
+        mentions = {option: _mention(*option, dict(common)) for option in options[path]}
+        own = [option for option, mention in mentions.items() if mention is None]
+        shared = [mention for mention in mentions.values() if mention is not None]
         if path in ("dynafast serve", "dynafast init"):
             text += "The options are the [node settings](settings.md).\n\n"
             continue
@@ -268,6 +312,18 @@ def _without_shared_type(parameter: str) -> str:
     return f"{name}={default}" if has_default and name in SHARED_OPTIONS.get(annotation, ()) else parameter
 
 
+def _with_option_set(parameters: list[str]) -> list[str]:
+    """Return the parameters with the name of the largest of the `OPTION_SETS` that they have, in its place."""
+    keywords = parameters[parameters.index("*") + 1 :] if "*" in parameters else []
+    omissible = {text.partition("=")[0]: text for text in keywords if text.endswith(("=None", "=..."))}
+    for name, options in OPTION_SETS.items():
+        if omissible.keys() >= set(options):
+            replaced = {omissible[option] for option in options}
+            others = [text for text in parameters if text not in replaced]
+            return [*(others[:-1] if others[-1] == "*" else others), f"**{name}"]
+    return parameters
+
+
 def _signature(name: str, function: object) -> str:
     """Return the signature of a function or class as a block of code."""
     assert callable(function)
@@ -280,7 +336,7 @@ def _signature(name: str, function: object) -> str:
         text = text.removesuffix(" -> None").removesuffix(" -> Self")
     start, _, rest = text.replace("datetime.timedelta", "timedelta").partition("(")
     inner, _, end = rest.rpartition(")")
-    parameters = [_without_shared_type(part) for part in _parameters(inner)]
+    parameters = _with_option_set([_without_shared_type(part) for part in _parameters(inner)])
     text = f"{start}({', '.join(parameters)}){end}"
     if len(text) > 100:
         lines = "".join(f"    {part},\n" for part in parameters)
@@ -316,12 +372,15 @@ def _class(name: str, kind: type, *, methods: bool = True, signature: bool = Tru
 
 def _python() -> str:
     options = [(", ".join(f"`{name}`" for name in names), f"`{kind}`") for kind, names in SHARED_OPTIONS.items()]
+    sets = [(f"`**{name}`", ", ".join(f"`{one}`" for one in names)) for name, names in OPTION_SETS.items()]
     text = (
         f"# Python API\n\n{NOTE}"
         "`help(dynafast.Client)` shows the same text. The [client guide](../guide/client.md) has examples.\n\n"
         "Where a signature shows an option without a type, this table has it. "
         "The default `...` means that it may be left out.\n\n"
         + _table(("option", "type"), *options)
+        + "These names stand for several keyword options, each of which may be left out:\n\n"
+        + _table(("name", "options"), *sets)
         + _class("Client", dynafast.Client)
         + _class("Client.atomic", Atomic)
         + _class("SortedMap", dynafast.SortedMap, signature=False)
