@@ -14,6 +14,7 @@ from functools import partial
 from dynafast.client.counters import calls, requests
 from dynafast.client.counters.layout import CounterWindow, Zero, window_id
 from dynafast.client.counters.requests import View
+from dynafast.copies.counter_ledger import CounterLedger, Counts
 from dynafast.copies.formats.doubts import Doubt, Doubts
 from dynafast.copies.jobs import Job, of_target
 from dynafast.copies.pipeline import Page, paged, retried
@@ -29,21 +30,19 @@ class ImportedCounters:
     """The source for the states of a file, without the counters that would be mixed.
 
     An export lists the items of a counter one after the other. *replace*: whether the import replaces items.
-    *count*: how many states a page has at most.
+    *count*: how many states a page has at most. *ledger*: an empty one.
 
     Attributes:
         left_count: how many items it has left out.
     """
 
-    def __init__(self, states: Iterable[State], count: int, *, replace: bool) -> None:
+    def __init__(self, states: Iterable[State], count: int, ledger: CounterLedger, *, replace: bool) -> None:
         self._replace = replace
         self._count = count
         self._batches = _with_whole_counters(paged(states, count))
         self._batch: States | None = None
         self._pages: deque[Page[States]] = deque()
-        # These go by the id of the window: the file's count, and for those that are left out also the cluster's.
-        self._written: dict[bytes, int] = {}
-        self._kept: dict[bytes, tuple[int, int]] = {}
+        self._ledger = ledger
         self.left_count = 0
 
     def read(self) -> Job[Page[States] | None]:
@@ -52,36 +51,41 @@ class ImportedCounters:
             self._batch = self._batch or next(self._batches, None)
             if self._batch is None:
                 return None
+            kept = set()
             for saved in _views(self._batch):
-                yield from self._decide(saved)
+                if not (yield from self._may_write(saved)):
+                    kept.add(saved.window.id)
             taken = self._batch
-            if self._kept:
-                taken = [state for state in taken if _window_of(state) not in self._kept]
+            if kept:
+                taken = [state for state in taken if _window_of(state) not in kept]
             self.left_count += len(self._batch) - len(taken)
             self._pages.extend(paged(taken, self._count))
             self._batch = None
         return self._pages.popleft()
 
-    def _decide(self, saved: View) -> Job[None]:
+    def _may_write(self, saved: View) -> Job[bool]:
         window = saved.window
-        if window.id in self._kept:
-            return
-        if window.id not in self._written:
+        earlier = self._ledger.get(window.id)
+        if earlier is None:
             # Lanes that the cluster has folded count too, since the file's base may not cover them.
             live = yield from of_target(partial(requests.scan, window=window, options={}, after=-1))
             if live.time < window.expiry and not _is_covered(live, saved, replace=self._replace):
-                self._kept[window.id] = (live.value(), saved.value())
-                return
-        self._written[window.id] = saved.value()
+                self._ledger.put(Counts(window.id, saved.value(), live.value()))
+                return False
+        elif earlier.live is not None:
+            return False
+        self._ledger.put(Counts(window.id, saved.value()))
+        return True
 
     def judge_kept(self, doubts: Doubts) -> DynafastError | None:
         """Return the error for the counters that were left out, unless they have the file's counts already."""
-        differing = [_difference(id, live, saved) for id, (live, saved) in self._kept.items() if live != saved]
-        if not differing:
+        differing = (counts for counts in self._ledger if counts.live not in (None, counts.saved))
+        if (first := next(differing, None)) is None:
             return None
+        count = 1 + sum(1 for _ in differing)
         cause = (
-            f"the cluster has its own items for {count_text(len(differing), 'counter')}, which the import has not"
-            f" changed: {differing[0]}. {_RESET_ADVICE}"
+            f"the cluster has its own items for {count_text(count, 'counter')}, which the import has not"
+            f" changed: {_difference(first)}. {_RESET_ADVICE}"
         )
         return doubts.failure(Doubt.EXISTING, cause, "keep the cluster's")
 
@@ -90,20 +94,22 @@ class ImportedCounters:
 
         That takes an increment during the import, or the tombstone of an item.
         """
-        differing = []
-        for id, expected in self._written.items():
+        first = None
+        count = 0
+        for id, expected, _ in (counts for counts in self._ledger if counts.live is None):
             window = CounterWindow.of(id)
             try:
                 view = yield from retried(partial(of_target, partial(calls.read_window, window=window)))
             except DynafastError as error:
                 return f"the counter {_name(id)} could not be compared with the file, nor could later ones: {error}"
             if view.value() != expected and view.time < window.expiry:
-                differing.append(_difference(id, view.value(), expected))
-        if not differing:
+                first = first or Counts(id, expected, view.value())
+                count += 1
+        if first is None:
             return None
         return (
-            f"the cluster has changed or deleted items of {count_text(len(differing), 'counter')} of the file:"
-            f" {differing[0]}. {_RESET_ADVICE}"
+            f"the cluster has changed or deleted items of {count_text(count, 'counter')} of the file:"
+            f" {_difference(first)}. {_RESET_ADVICE}"
         )
 
 
@@ -156,5 +162,5 @@ def _name(id: bytes) -> str:
     return key_text(bytes(CounterWindow.of(id).series.items.key))
 
 
-def _difference(id: bytes, live: int, saved: int) -> str:
-    return f"{_name(id)} is {live}, and {saved} in the file"
+def _difference(counts: Counts) -> str:
+    return f"{_name(counts.id)} is {counts.live}, and {counts.saved} in the file"
