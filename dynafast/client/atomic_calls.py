@@ -9,7 +9,7 @@ from typing import Any
 
 from dynafast._ext.client.arguments import as_value, ttl_ms
 from dynafast.client.calls import Call, Step, asked
-from dynafast.client.calls.atomic import atomic_value, checked_integer, checked_version, fence_option
+from dynafast.client.calls.atomic import CATALOG_ITEMS, atomic_value, checked_integer, checked_version, fence_option
 from dynafast.client.calls.base import BEGINS_AGAIN
 from dynafast.client.results import AtomicValue
 from dynafast.errors import BadRequestError, RefusedError
@@ -46,8 +46,12 @@ def change(
         options["ttl"] = ttl_ms(ttl)
         if keep_ttl:
             options["keep_ttl"] = True
+    if isinstance(key, bytes) and key.startswith(CATALOG_ITEMS):
+        steps = call.change_beside_catalog(key, action, argument, options, timeout=timeout)
+    else:
+        steps = call.change(key, action, argument, options, timeout=timeout)
     try:
-        return (yield from call.change(key, action, argument, options, timeout=timeout))[0]
+        return (yield from steps)[0]
     except RefusedError as error:
         # Nodes have one message for every version. Version 0 asks for a key without a value.
         if error.code == "conflict" and version == 0:

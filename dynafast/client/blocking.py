@@ -385,7 +385,7 @@ class Client(Lifecycle):
             replace: write all of them, in place of what the cluster has.
 
         Raises:
-            BulkError: some batches of keys have failed. All others have been yielded.
+            BulkError: some keys have failed, as those of DynamoDB tables do. All others have been yielded.
         """
         pairs = ((as_bytes(key, "a key"), versions) for key, versions in each_pair(items))
         with Tally(batches(pairs, lambda item: [version.value for version in item[1]]), writes=True) as tally:

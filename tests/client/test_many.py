@@ -8,9 +8,11 @@ from typing import Any
 import anyio
 import pytest
 
-from dynafast import AsyncClient, BadRequestError, BulkError, Client, lww
+from dynafast import AsyncClient, BadRequestError, BulkError, Client, Version, lww
 from dynafast._ext.client.caller import Caller
 from dynafast.client.calls import Call, batches
+from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
+from dynafast.protocol.limits import KEY_MAX, VALUE_MAX
 from dynafast.testing import Cluster
 from tests.client.failures import failures_of
 from tests.cluster.command import run
@@ -113,6 +115,29 @@ def test_restored_siblings_are_written_once(cluster: Cluster) -> None:
         assert list(client.restore_many([(b"restored", versions)])) == [(b"restored", "left")]
         assert client.get(b"restored").values == [b"merged"]
         client.delete_many([b"several", b"restored"])
+
+
+@pytest.mark.parametrize("replace", [False, True])
+def test_an_invalid_key_fails_alone_in_a_restore(cluster, replace):
+    def saved(value):
+        return [Version(1, 1, 1, bytes(16), value)]
+
+    # The large values put the valid keys into several requests, of which some are applied before one is refused.
+    valid = {mark + b"alone:%d" % n: saved(bytes(300_000)) for n in range(3) for mark in (b"", ATOMIC_PREFIX)}
+    invalid = {key: saved(b"1") for key in (b"", bytes(KEY_MAX + 1), ATOMIC_PREFIX, RESERVED_PREFIX + b"?")}
+    invalid[b"alone:large"] = saved(bytes(VALUE_MAX + 1))
+    outcomes = {}
+    with cluster.client() as client:
+        for key, versions in invalid.items():
+            with pytest.raises(BulkError) as raised:
+                outcomes.update(client.restore_many({key: versions} | valid, replace=replace))
+            assert list(raised.value.failed) == [key]
+            assert outcomes == dict.fromkeys(valid, "written")
+            assert len(list(client.scan("alone:"))) == len(list(client.atomic.scan("alone:"))) == 3
+            client.typed("alone:").clear()
+            client.typed("alone:").atomic.clear()
+            valid = {name + b"+": one for name, one in valid.items()}
+            outcomes.clear()
 
 
 def test_a_delete_leaves_nothing_of_a_touch_at_the_same_time(cluster: Cluster) -> None:

@@ -1,6 +1,7 @@
 """A prefix selects a table by its name, in every interface, and a table is no atomic item."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import boto3
@@ -8,15 +9,17 @@ import pytest
 import redis
 
 import dynafast
+from dynafast._ext.keys import split_item
 from dynafast.cli.main import main
 from dynafast.client.calls.apply import State
 from dynafast.copies.backups.directory import Directory
 from dynafast.copies.backups.series import Backups
-from dynafast.errors import AccessDeniedError
+from dynafast.errors import AccessDeniedError, RefusedError
 from dynafast.protocol import Op
 from dynafast.protocol.access import Level
 from dynafast.protocol.tables import JANITOR_KEY, shard_of
 from dynafast.testing import Cluster
+from tests.client.failures import failures_of
 from tests.cluster.load import eventually
 
 # More rows than a scan reads at once, so that its pages end within a shard.
@@ -127,6 +130,46 @@ def test_the_catalog_and_the_janitor_are_no_items_of_a_program(client, run):
     eventually(lambda: client.atomic.sorted_map(JANITOR_KEY).count() > 0, "the janitor has a lease")
     assert client.typed(b"\0").atomic.clear() == 0
     assert changes(client.state_pages(b"\0")) == []
+
+
+def test_a_map_of_the_empty_key_changes_its_own_items_but_no_definition(client):
+    own = client.atomic.sorted_map("")
+    definition = own.get("cart")
+    for change in (
+        lambda: own.put("cart", "mine"),
+        lambda: own.put("cart", "mine", if_version=definition.version),
+        lambda: own.update("cart", lambda _: "mine"),
+        lambda: own.expire("cart", 1),
+        lambda: own.delete("cart"),
+        lambda: own.pop("cart"),
+    ):
+        with pytest.raises(RefusedError, match="definition of a DynamoDB table"):
+            change()
+    assert list(failures_of(own.put_many, {"cart": "mine", "visits": "1", "note": ""})) == [b"cart"]
+    assert list(failures_of(own.delete_many, ["cart", "note", "missing"])) == [b"cart"]
+    with ThreadPoolExecutor(4) as pool:
+        assert sorted(pool.map(own.increment, ["visits"] * 8)) == list(range(2, 10))
+    with pytest.raises(RefusedError, match="exists already"):
+        own.put("visits", "0", if_absent=True)
+    assert own.clear() == 1
+
+
+def test_restore_many_refuses_the_keys_of_a_table(client):
+    eventually(lambda: client.atomic.sorted_map(JANITOR_KEY).count() > 0, "the janitor has a lease")
+    saved = {key: found.versions for page, _ in client.pages(atomic=True) for key, found in page}
+    failed = failures_of(client.restore_many, saved, replace=True)
+    assert len(failed) > ROWS
+    assert all("dynafast import" in str(error) for error in failed.values())
+    others = {split_item(key) for key in saved.keys() - failed.keys()}
+    assert others >= OWN
+    assert JANITOR_KEY in {names[0] for names in others if names}
+
+
+def test_restore_many_fails_only_the_keys_beyond_its_token(carts):
+    versions = carts.get("cart/ada").versions
+    failed = failures_of(carts.restore_many, {"other": versions, "cart/ada": versions}, replace=True)
+    assert {key: type(error) for key, error in failed.items()} == {b"other": AccessDeniedError}
+    assert carts.get("cart/ada").versions != versions
 
 
 def test_commands_take_a_table_as_a_whole_and_by_its_name(run):

@@ -6,7 +6,8 @@ from typing import Any
 
 from dynafast._ext.client.messages import Done
 from dynafast._ext.clock import to_seconds
-from dynafast.client.calls.base import BaseCalls, Step
+from dynafast._ext.keys import item_key
+from dynafast.client.calls.base import BEGINS_AGAIN, BaseCalls, Step
 from dynafast.client.results import AtomicValue
 from dynafast.errors import (
     BadRequestError,
@@ -17,8 +18,12 @@ from dynafast.errors import (
 from dynafast.protocol import is_uint
 from dynafast.protocol.lock_ids import may_be_unmarked_id
 from dynafast.protocol.prefix_limits import Metering
+from dynafast.protocol.tables import CATALOG_KEY, is_stored_by_gateways
 
 TOGETHER_COUNT = 16  # atomic keys of a page that are read first; how many follow depends on their size
+
+# The wire keys of the empty key's items begin with this. Programs share those with the definitions of DynamoDB tables.
+CATALOG_ITEMS = item_key(CATALOG_KEY, b"")
 
 
 class AtomicCalls(BaseCalls):
@@ -45,6 +50,34 @@ class AtomicCalls(BaseCalls):
         if "version" in options and isinstance(argument, bytes) and may_be_unmarked_id(argument):
             write_id = Metering.NOT_A_LOCK.write_id(self._core.random.randbytes)
         return self._changed_to((yield from self._changing(key, action, argument, options, write_id)))
+
+    def change_beside_catalog(
+        self,
+        key: bytes,
+        action: str,
+        argument: object,
+        options: dict[str, object],
+        *,
+        timeout: float | timedelta | None,
+    ) -> Generator[Step, Any, list[Any]]:
+        """Do as `change` for an atomic item of the empty key, but refuse one that defines a DynamoDB table.
+
+        Only its value tells that. So the item is read first, and changed only if it still has that version.
+        """
+        self._limit(timeout)
+        while True:
+            found = atomic_value(*(yield from self.change(key, "get", None, {}, timeout=None))[:3])
+            if is_stored_by_gateways(CATALOG_KEY, found.value or b""):
+                raise RefusedError(
+                    "this item of the empty key is the definition of a DynamoDB table: use another key or name",
+                    code="wrong-type",
+                )
+            try:
+                checked = {"version": found.version} | options
+                return (yield from self.change(key, action, argument, checked, timeout=None))
+            except RefusedError as error:
+                if "version" in options or error.code not in BEGINS_AGAIN:
+                    raise
 
     def get_for_update(self, key: bytes | str, *, timeout: float | timedelta | None) -> Generator[Step, Any, list[Any]]:
         """Read as `change` does, and have the node prepare the change that follows, if its release can."""

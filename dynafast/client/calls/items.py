@@ -37,6 +37,11 @@ class Items:
         self.head = item_key(bytes(self.key), b"")  # the wire keys of all items begin with it
         self.wire_key(b"")
 
+    @property
+    def is_beside_catalog(self) -> bool:
+        """Whether the definitions of DynamoDB tables lie among these items."""
+        return self.atomic and self.key == CATALOG_KEY
+
     def wire_key(self, item: bytes | str) -> bytes:
         """Return the key under which an item is read and written."""
         key = self.head + as_bytes(item, "the name of an item")
@@ -165,7 +170,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         if rows == "contexts":
             options["exempt"] = None
         self._limit(timeout)
-        if items.atomic and items.key == CATALOG_KEY:
+        if items.is_beside_catalog:
             return self._range_beside_catalog(items, options, rows)
         if rows is not None:
             options["rows"] = rows
@@ -241,12 +246,35 @@ class ItemCalls(BulkCalls, ScanCalls):
             valid = list(dict(valid).items())
         self._limit(timeout)
         written: list[Any]
-        if items.atomic:
+        if items.is_beside_catalog:
+            written = yield from self._change_each(items, "set", valid, options, timeout)
+        elif items.atomic:
             written = yield from self._paced_together(set_atomic, [(keys[item], value) for item, value in valid])
         else:
             writes = [(keys[item], value, None) for item, value in valid]
             written = yield from self._paced_writes(writes, options)
         note_failures(failed, [item for item, _ in valid], written)
+
+    def _change_each(
+        self,
+        items: Items,
+        action: str,
+        changes: Sequence[tuple[bytes, bytes | None]],
+        options: dict[str, object],
+        timeout: float | timedelta | None,
+    ) -> Generator[Step, Any, list[Any]]:
+        """Return the result or the error of `change_beside_catalog` for each pair of a name and an argument."""
+        results: list[Any] = []
+        for item, argument in changes:
+            self._renew_limit(timeout)
+            try:
+                if argument is not None:
+                    check_value(argument)
+                key = items.wire_key(item)
+                results.append((yield from self.change_beside_catalog(key, action, argument, options, timeout=None)))
+            except DynafastError as error:
+                results.append(error)
+        return results
 
     def delete_items(
         self,
@@ -413,6 +441,8 @@ class ItemCalls(BulkCalls, ScanCalls):
         def delete_atomic(item: bytes, _: object) -> Exchange[Any]:
             return self._changing(items.wire_key(item), "delete", None, options)
 
+        if items.is_beside_catalog:
+            return (yield from self._change_each(items, "delete", removals, options, timeout))
         self._renew_limit(timeout)
         if items.atomic:
             return (yield from self._together(delete_atomic, removals))

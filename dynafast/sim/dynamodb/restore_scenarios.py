@@ -46,7 +46,7 @@ def _exported(script: Script) -> Backup:
 
 
 def _write_back(script: Script, rows: list[tuple[Address, bytes]]) -> None:
-    """Store rows as they are, as `Client.restore_many` does."""
+    """Store rows as they are, as `Client.apply_states` does."""
     for address, value in rows:
         script.memory.perform(Write(address, value, None))
 
