@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dynafast import RefusedError, UnavailableError
+from dynafast import LimitError, RefusedError, UnavailableError
 from dynafast.testing import COMMAND, Cluster
 from tests.cluster.load import Load
 from tests.upgrade import releases
@@ -119,6 +119,25 @@ def test_a_rolling_upgrade_and_its_rollback_with_workers_and_tls_fail_no_request
                     client.upgrade()
         with machines.client() as client:
             assert_all_went_well(load, client, old, new)
+
+
+def test_a_limit_lapses_in_a_rollback_and_returns_with_the_next_upgrade(tmp_path):
+    earlier = releases.command(releases.build("0.6.0"))
+    with Cluster(1, partitions=8, folder=tmp_path) as cluster:
+
+        def put_after_restart(command):
+            (node,) = cluster.nodes
+            node.stop()
+            node.command = command
+            node.start()
+            with cluster.client() as client:
+                client.put("t/1", "value")
+
+        with cluster.client() as client:
+            client.set_limit("t/", read_only=True)
+        put_after_restart(earlier)
+        with pytest.raises(LimitError):
+            put_after_restart(COMMAND)
 
 
 def test_a_cluster_with_regions_upgrades_node_by_node_and_all_its_regions_still_vote(tmp_path):
