@@ -1,9 +1,11 @@
 """The example shop works under gunicorn, and the visitors of ``python -m bench shop`` notice each kind of harm."""
 
 import os
+import runpy
 import socket
 import subprocess
 import sys
+from unittest.mock import patch
 
 import pytest
 
@@ -52,6 +54,13 @@ def test_visitors_count_only_real_harm(shop):
     assert harm() == [0, 0, 1, 0, 1]
     other.old_cookie = other.browser.cookie  # as if the shop had confirmed a logout
     assert harm() == [0, 0, 1, 1, 1]
+
+
+@pytest.mark.parametrize(("variables", "is_secure"), [({}, True), ({"SHOP_HTTPS": "no"}, False)])
+def test_the_cookies_of_the_shop_need_https_by_default(variables, is_secure):
+    with patch.dict(os.environ, {"SHOP_SECRET": "for tests"} | variables, clear=True):
+        settings = runpy.run_path(str(EXAMPLE / "settings.py"))
+    assert (settings["SESSION_COOKIE_SECURE"], settings["CSRF_COOKIE_SECURE"]) == (is_secure, is_secure)
 
 
 def test_the_shop_checks_and_escapes_its_input(shop):

@@ -10,6 +10,8 @@ DYNAFAST = {
     "degrade": os.environ.get("SHOP_DEGRADE", "no") == "yes",
 }
 DYNAFAST_SESSION_LOGOUT_PATH = "/logout/?$"
+# Browsers send these cookies only over HTTPS. To try the shop over plain HTTP, set the variable to "no".
+SESSION_COOKIE_SECURE = CSRF_COOKIE_SECURE = os.environ.get("SHOP_HTTPS", "yes") != "no"
 
 SECRET_KEY = os.environ["SHOP_SECRET"]  # the same on all web servers
 ALLOWED_HOSTS = os.environ.get("SHOP_HOSTS", "127.0.0.1,localhost").split(",")
