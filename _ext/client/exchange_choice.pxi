@@ -92,12 +92,13 @@ cdef class Choice:
         """Return the node to send an update to. Any other node would only relay it to the key's home.
 
         That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
-        from its peers, or whose disk refuses the write, counts as down. A node that only this client finds slow keeps
-        its place.
+        from its peers, is starting, or whose disk refuses the write, counts as down. A node that only this client finds
+        slow keeps its place. A touch needs no home, so it continues at the next replica after any refusal.
         """
         cdef Core core = self.core
-        if isinstance(failure, RequestError) and failure.code == "store-error":
-            return core.first(self.key, near=False, besides=self.tried)
+        if isinstance(failure, RequestError):
+            if failure.code in ("starting", "store-error") or self.request.options.get("touch"):
+                return core.first(self.key, near=False, besides=self.tried)
         if is_unavailable(failure) and (self.rounds >= LOYAL_ROUNDS or (core.ring is not None and core.ring.dead)):
             return core.first(self.key, near=False, besides=self.tried)
         return core.first(self.key)

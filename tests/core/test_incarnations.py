@@ -207,8 +207,10 @@ def test_node_that_finds_nobody_looks_for_each_member_at_its_address_and_at_all_
     cluster = Cluster(3)
     node, others = cluster.members[0].node, cluster.members[1:]
     node._links._seeds = ["seed:1", "seed:2"]
+    node._links._sought.clear()
     assert node.wanted() == {}
     for member in others:
         cluster.kill(member)
+    assert node.wanted() == {other.node.cluster.own.id: other.name for other in others}
     asked = {item for _ in range(100) for item in node.wanted().items()}
     assert asked == {(other.node.cluster.own.id, at) for other in others for at in (other.name, "seed:1", "seed:2")}

@@ -169,6 +169,30 @@ def test_an_update_is_not_hedged_for_a_pause_of_its_home():
     assert stage.user.core.hedging.hedges == hedges
 
 
+@pytest.mark.parametrize("kind", ["touch", "update", "increment"])
+def test_a_home_that_is_starting_holds_up_no_call(kind):
+    stage = Stage()
+    series = Series(KEY, tuning=LASTING)
+    key, begin = {
+        "touch": (KEY, lambda call: call.touch(KEY, 3600)),
+        "update": (KEY, append),
+        "increment": (series.items.head, lambda call: calls.add(call, series, 1, {})),
+    }[kind]
+    home = stage.holders(key)[0]
+    stage.user.call(overwrite)
+    stage.user.call(begin)
+    stage.take_down(home)
+    stage.part([home])
+    stage.start(home)
+    stage.wait(0.2)
+    stage.user.core.reach(home.address)
+    stage.user.call(lambda call: call.get(key))
+    stage.wait(0.1)
+    assert home.node.coordinator.starting
+    assert stage.user.core.first(key) == home.address
+    assert stage.took_ms(begin) < 50
+
+
 def add(stage, series, amount, **options):
     return stage.took_ms(lambda call: calls.add(call, series, amount, options))
 
