@@ -48,6 +48,7 @@ def leave_silent(RequestTable table not None, Peer peer not None):
             (<Forward>request).fell_silent(peer)
         elif isinstance(request, Get) and _awaits(<Quorum>request, peer):
             (<Get>request).ask_spares()
+            (<Get>request).check_quorum()
         elif isinstance(request, Ballot) and _awaits(<Quorum>request, peer):
             (<Ballot>request).check_quorum()
 

@@ -170,6 +170,8 @@ class Op(IntEnum):
     REAP = 27, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PREFETCH = 75, "keys", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     HOME = 76, "partitions", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SILENT = 161, "node", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    RECOUNT = 162, "", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_PROMISE = 84, "keys round ballot states", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_ACCEPT = 85, "keys round records", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_VERIFY = 86, "keys digests view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS

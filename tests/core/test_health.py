@@ -463,6 +463,24 @@ def test_a_node_that_is_too_slow_to_keep_its_connections_is_named(silences, slow
     assert slow_names(cluster, 1) == slow
 
 
+def test_all_nodes_change_their_verdict_on_a_slow_one_together():
+    cluster = with_ports(3)
+    sick = cluster.members[0].node.cluster.own.id
+    for _ in range(2):
+        run_ms(cluster, 1_130)
+        cut(cluster, 0, [1, 2])
+        run_ms(cluster, 1_500)
+        heal(cluster)
+
+    def verdicts():
+        return {member.node.cluster.peers[sick].slow for member in cluster.members}
+
+    for is_slow in (True, False):
+        cluster.run_until(lambda is_slow=is_slow: is_slow in verdicts(), limit_ms=30_000)
+        run_ms(cluster, 20)
+        assert verdicts() == {is_slow}
+
+
 @pytest.mark.parametrize("links", [["01"], ["01", "12", "20"]], ids=["one link", "all links"])
 def test_slow_links_alone_make_no_node_slow(links):
     cluster = with_ports(3)

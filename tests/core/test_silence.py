@@ -5,6 +5,7 @@ from itertools import count
 import pytest
 
 from dynafast._ext.clock import from_ms
+from dynafast._ext.keys import item_key
 from dynafast.core.health.failure_detector import FailureDetector
 from dynafast.core.health.silence import is_silent
 from dynafast.protocol import ATOMIC_PREFIX, Op
@@ -304,6 +305,41 @@ def test_a_scan_goes_around_a_node_that_freezes_twice(nodes, options):
         run_ms(cluster, 500)
 
 
+def test_the_pages_of_a_scan_wait_for_a_frozen_node_once_although_each_goes_to_another_node():
+    cluster = settled(5)
+    frozen, *healthy = cluster.members
+    clients = [pipe(member) for member in healthy]
+    pause(cluster, frozen)
+    assert took_ms(cluster, lambda: [scanned(client) for client in clients], [[]] * 4) <= 160
+    assert [silent_at(member) for member in healthy] == [{frozen.name}] * 4
+
+
+def test_a_node_does_not_adopt_the_silence_of_another_link():
+    cluster = settled(3)
+    home, second, third = holders(cluster, KEY)
+    calls = count_calls(cluster)
+    cluster.hold(second, home)
+    RedisPipe(second).send(b"SET", KEY, b"v")
+    assert ever_silent_at(third, 300) == set()
+    assert (silent_at(second), calls[Op.SILENT]) == ({home.name}, 1)
+
+
+def test_the_search_for_an_item_leaves_a_silent_replica():
+    cluster = settled(3)
+    key = item_key(KEY, b"milk")
+    home, second, _ = holders(cluster, key)
+    client = pipe(second)
+    pause(cluster, home)
+    run_ms(cluster, 1_500)
+    resume(cluster, home)
+    run_ms(cluster, 20)
+    pause(cluster, home)
+    assert second.node.coordinator.certain_until_ns == 0
+    assert peer_at(second, home).usable
+    assert 50 <= took_ms(cluster, lambda: values(client.ask(Op.GET, key, {})), []) <= 120
+    assert took_ms(cluster, lambda: values(client.ask(Op.GET, key, {})), []) <= 20
+
+
 def test_a_scan_waits_for_a_silent_replica_that_its_quorum_needs():
     cluster = settled(3)
     client = cluster.client(0)
@@ -357,6 +393,23 @@ def test_a_short_pause_of_a_home_with_an_update_in_flight_leaves_no_sibling(paus
     late.send([Op.PUT, 1, KEY, b"late", None, bytes(16), {"only": True}])
     run_ms(cluster, pause_ms)
     resume(cluster, home)
+    run_ms(cluster, 500)
+    assert values(pipe(home).ask(Op.GET, KEY, {"r": 3})) == [b"early"]
+    assert late.answers()[0][2] == "conflict"
+
+
+@pytest.mark.parametrize("cut_ms", [250, 500])
+def test_a_short_cut_of_a_home_that_has_stored_an_update_leaves_no_sibling(cut_ms):
+    cluster = settled(3)
+    home, second, _ = holders(cluster, KEY)
+    early, late = pipe(home), pipe(second)
+    set_fault(home, "cut off", is_on=True)
+    early.send([Op.PUT, 1, KEY, b"early", None, ID, {"only": True}])
+    run_ms(cluster, 100)
+    assert home.node.cluster.replica.read(okey(KEY)) is not None, "it has stored that before it could know of the cut"
+    late.send([Op.PUT, 1, KEY, b"late", None, bytes(16), {"only": True}])
+    run_ms(cluster, cut_ms - 100)
+    set_fault(home, "cut off", is_on=False)
     run_ms(cluster, 500)
     assert values(pipe(home).ask(Op.GET, KEY, {"r": 3})) == [b"early"]
     assert late.answers()[0][2] == "conflict"

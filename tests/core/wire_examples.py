@@ -33,8 +33,9 @@ def examples(cluster):
     writer, row = [None, 2, 2, time], [b"key", [[b"value", 0]], 0, 0, 0]
     atomic_row = [ATOMIC_PREFIX + b"key", [[b"value", 0]], 1, 1, 0]
     return [
-        *((op, []) for op in (Op.PING, Op.CHECK, Op.GOODBYE, Op.HORIZON)),
+        *((op, []) for op in (Op.PING, Op.CHECK, Op.GOODBYE, Op.HORIZON, Op.RECOUNT)),
         (Op.HOME, [[1]]),
+        (Op.SILENT, [other.id]),
         (Op.REACH, [None]),
         (Op.REACH, ["n1"]),
         (Op.GOSSIP, [{"hash": 1, "entries": []}]),

@@ -9,6 +9,7 @@ lasted, so does the step.
 
 Only a fault of the node's own counts. With two of four nodes down, the other two stay, and serve the keys that they
 can. A node cannot tell that it is slow, so each one reports its `Outliers` in heartbeats, and the majority decides.
+That verdict moves homes, and updates wait while nodes disagree on it. So all nodes count a changed vote at once.
 
 A node is judged only within its region. Trouble on the links between regions is no fault of any node.
 """
@@ -19,12 +20,14 @@ from enum import Enum
 
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.entries import Entry, joined
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.health.outliers import Outliers
-from dynafast.protocol import Status
+from dynafast.errors import DynafastError
+from dynafast.protocol import Status, messages
 from dynafast.protocol.address import Address, host_of, is_loopback
 from dynafast.protocol.limits import SUSPICION_MAX_MS
 from dynafast.protocol.messages import HealthReport
@@ -36,6 +39,7 @@ RELAY_NS = 5_000_000_000  # writes are relayed for this long after the store has
 BAD_LINKS_MIN = 2  # one broken or slow link is the fault of neither end
 # So long after a member has died, every peer has noticed it, and has said so in a heartbeat.
 NOTICED_NS = 2 * SUSPICION_MAX_MS * 1_000_000
+RECOUNT_MS = 1000
 REDIS_SETTINGS = ("redis", "resp")
 
 
@@ -78,6 +82,10 @@ class HealthMonitor(BackgroundTask):
         self._faulty_since_ns: int | None = None
         self._relay_until_ns: int | None = None
 
+    def ops(self) -> Ops:
+        """See `Component`."""
+        return messages.Recount.served_by(self._fetch_vote)
+
     # ---- what peers exchange in responses to heartbeats
 
     def report(self) -> HealthReport:
@@ -101,10 +109,30 @@ class HealthMonitor(BackgroundTask):
         """Take in the `report` of a peer, and the round-trip time of its heartbeat. None: it was malformed."""
         if not peer.remote:
             self.outliers.record(peer.id, took_ns, 0 if report is None else report.busy_ns)
+        self._keep(peer, report)
+
+    def _keep(self, peer: Peer, report: HealthReport | None) -> None:
         if report is None:
             self._reports.pop(peer.id, None)
-        else:
-            self._reports[peer.id] = report
+            return
+        before = self._reports.get(peer.id)
+        self._reports[peer.id] = report
+        if report.slow != ([] if before is None else before.slow):
+            self._name_slow(self.cluster.members())
+            self.runner.agenda.note_event()
+
+    def _fetch_vote(self, connection: Connection, id: int, request: messages.Recount) -> None:
+        """Ask a peer for its changed vote. If RECOUNT carried it, an older heartbeat could arrive afterwards."""
+        request.reply(connection, id, None)
+        peer = self.cluster.peers.get(connection.peer)
+        if peer is None or peer.link is None:
+            return
+
+        def done(heartbeat: messages.Heartbeat | None, _error: DynafastError | None) -> None:
+            if heartbeat is not None and peer.id in self.cluster.peers:
+                self._keep(peer, heartbeat.get("health"))
+
+        self.runner.call(peer, messages.Ping(), RECOUNT_MS, done)
 
     def hosts_reached_by(self, peer: Peer) -> int:
         """Return how many hosts a peer has said that it reaches. One that has not said so counts only its own."""
@@ -194,16 +222,27 @@ class HealthMonitor(BackgroundTask):
         self._reports = {entry.id: self._reports[entry.id] for entry in connected if entry.id in self._reports}
         local = cluster.local_members()
         others = [entry for entry in local if cluster.peers[entry.id].link is not None]
-        self.outliers.judge([entry for entry in others if entry.host != cluster.own.host], now_ns)
+        self._vote([entry for entry in others if entry.host != cluster.own.host], now_ns)
         reached = {entry.host for entry in local if self._is_usable(entry.id)}
         self.reached_local_hosts = len(reached)
         self.reached_hosts = len({entry.host for entry in members if self._is_usable(entry.id)})
-        slow = self._count_votes(members)
-        for id, peer in cluster.peers.items():
-            peer.slow = id in slow
+        self._name_slow(members)
         missing = {entry.host for entry in joined(local)} - reached
         self._follow(self._diagnose(missing_hosts=len(missing)), now_ns)
         self._check_store(now_ns)
+
+    def _vote(self, connected: list[Entry], now_ns: int) -> None:
+        before = set(self.outliers.slow)
+        self.outliers.judge(connected, now_ns)
+        if self.outliers.slow.keys() != before:
+            for peer in self.cluster.linked_peers():
+                if peer.is_current:
+                    self.runner.call(peer, messages.Recount(), RECOUNT_MS, fixed=True)
+
+    def _name_slow(self, members: list[Entry]) -> None:
+        slow = self._count_votes(members)
+        for id, peer in self.cluster.peers.items():
+            peer.slow = id in slow
 
     def _count_votes(self, members: list[Entry]) -> set[bytes]:
         votes = Counter(self.outliers.slow.keys())

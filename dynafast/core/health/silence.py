@@ -10,6 +10,9 @@ nor the whole cluster has stalled, and the first peer is *silent* until its next
 Both steps wait longer for a distant peer. They wait only a little longer for one whose responses were slow for another
 reason, such as its disk, since that does not delay a PING.
 
+A call of several steps may visit one node after the other, and must not wait for the same peer at each. So the node
+that finds a peer silent tells the others. They still check for themselves, but count the wait that is already over.
+
 A mistake costs little, since silence only changes which replica a request goes to first. The peer still gets its copies
 of all writes, no fallback stands in for it, and it remains the home of its updates.
 """
@@ -20,8 +23,9 @@ from typing import Any
 
 from dynafast._ext.request.awaiting import leave_silent, note_awaited
 from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.responses import Respond
-from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError, NotReachedError
 from dynafast.protocol import messages
@@ -53,6 +57,7 @@ class _Check:
     pinged_ns: int
     witness_ns: int  # when to ask the next witness
     witness: Peer | None = None  # the one that was asked last
+    is_told: bool = False  # whether another node has found the peer silent, and has told all others
 
 
 @dataclass(slots=True, eq=False)
@@ -72,6 +77,10 @@ class Silence(BackgroundTask):
         super().__init__(cluster, runner)
         self._checks: dict[Peer, _Check] = {}
         self._calls: list[_Call] = []
+
+    def ops(self) -> Ops:
+        """See `Component`."""
+        return messages.Silent.served_by(self._take_news)
 
     def call[R](self, peer: Peer, request: messages.Request[R], timeout_ms: int, done: Respond[R]) -> None:
         """Do as `BackgroundRunner.call`, but end with SilentPeerError as soon as *peer* is silent."""
@@ -108,18 +117,22 @@ class Silence(BackgroundTask):
 
     def _check(self, peer: Peer, check: _Check | None, now_ns: int) -> None:
         if check is None or check.owed_ns != peer.owed_ns:
-            late_ns = 2 * self._latency_ns(peer)
-            if now_ns - peer.owed_ns < max(ASK_MIN_NS, late_ns) or not self._may_skip(peer):
+            if now_ns - peer.owed_ns < self._late_ns(peer) or not self._may_skip(peer):
                 return
-            check = _Check(peer.owed_ns, now_ns, now_ns + max(GRACE_MIN_NS, late_ns))
-            self.runner.call(peer, messages.Ping(), PING_MS, fixed=True)
+            check = self._ping(peer, now_ns)
         self._checks[peer] = check
         if now_ns >= check.witness_ns:
             self._ask_witness(peer, check, now_ns)
 
-    def _latency_ns(self, peer: Peer) -> int:
+    def _ping(self, peer: Peer, now_ns: int) -> _Check:
+        self.runner.call(peer, messages.Ping(), PING_MS, fixed=True)
+        return _Check(peer.owed_ns, now_ns, now_ns + max(GRACE_MIN_NS, self._late_ns(peer)))
+
+    def _late_ns(self, peer: Peer) -> int:
+        """Return after how long a response of *peer* is late."""
         distance_ns = self.cluster.distances_ns.get(peer.id, 0)
-        return max(distance_ns, min(int(peer.latency_ns), distance_ns + DELAY_MAX_NS))
+        latency_ns = max(distance_ns, min(int(peer.latency_ns), distance_ns + DELAY_MAX_NS))
+        return max(ASK_MIN_NS, 2 * latency_ns)
 
     def _may_skip(self, peer: Peer) -> bool:
         """Whether the others can serve without *peer*, and no long message on a narrow link explains its silence."""
@@ -141,3 +154,28 @@ class Silence(BackgroundTask):
             leave_silent(self.runner.requests, peer)
             for call in [call for call in self._calls if call.peer is peer]:
                 self._end(call, None, SilentPeerError(peer))
+            if not check.is_told:
+                self._tell_others(peer)
+
+    def _tell_others(self, silent: Peer) -> None:
+        for other in self.cluster.local_view.peers:
+            if other.usable and other.is_current and not other.me and other is not silent:
+                self.runner.call(other, messages.Silent(silent.id), PING_MS, fixed=True)
+
+    def _take_news(self, connection: Connection, id: int, request: messages.Silent) -> None:
+        """Check a peer that another node has found silent. It has had its grace, so it gets time for one PING only."""
+        request.reply(connection, id, None)
+        peer = self.cluster.peers.get(request.node)
+        if peer is None or peer.me or not peer.usable or is_silent(peer) or not self._may_skip(peer):
+            return
+        now_ns = self.runner.now_ns
+        if peer.owed_ns <= peer.heard_ns:
+            peer.owed_ns = now_ns + 1
+        check = self._checks.get(peer)
+        if check is None or check.owed_ns != peer.owed_ns:
+            check = self._checks[peer] = self._ping(peer, now_ns)
+        if not check.is_told:
+            check.is_told = True
+            check.witness_ns = min(check.witness_ns, check.pinged_ns + self._late_ns(peer))
+            check.pinged_ns -= GRACE_MIN_NS
+        self.tick_by(check.witness_ns)

@@ -1,4 +1,4 @@
-"""Heartbeats, and the claim to be the home of a partition."""
+"""Heartbeats, news of silent and slow peers, and the claim to be the home of a partition."""
 
 from typing import TypedDict
 
@@ -72,6 +72,16 @@ class Reach(Request[bool]):
     """Asks whether the member with this name responds to the node. None stands for any member on another host."""
 
     name: Label | None
+
+
+class Silent(Request[None]):
+    """Tells that the sender has just found a member silent."""
+
+    node: NodeId
+
+
+class Recount(Request[None]):
+    """Tells that the sender has changed its vote on which members are slow. Its responses to PING have that vote."""
 
 
 class Home(Request[list[UInt]]):
