@@ -31,7 +31,7 @@ from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, lacking, play, scena
 from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
 from dynafast.sim.sla.faults import named_machine_faults
-from dynafast.sim.sla.run import NODES_MIN, ORDINARY_FAULTS, draws_sla, simulate_sla
+from dynafast.sim.sla.run import NODES_MIN, draws_sla, simulate_sla
 from dynafast.text.advice import command_line
 from dynafast.web.player import player
 
@@ -302,7 +302,7 @@ def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any
         options["primary"] |= bool(options["regions"]) and draws_primary(seed)
     result = simulate(seed, workloads=workloads, **options)
     if adds_sla and result.violation is None:
-        timed = simulate_sla(seed, faults=ORDINARY_FAULTS, bugs=options["bugs"])
+        timed = simulate_sla(seed, bugs=options["bugs"])
         if timed.violation is not None:
             return timed
     return result

@@ -13,7 +13,7 @@ from dynafast.sim.recorder import Recorder
 from dynafast.sim.run import Result, Simulation, carry_out, seldom_collected
 from dynafast.sim.sla import limits
 from dynafast.sim.sla.callers import Callers
-from dynafast.sim.sla.faults import CUT_FROM_CLIENTS, FROZEN, KILLED, MACHINE_FAULTS, SLOW_DISK
+from dynafast.sim.sla.faults import MACHINE_FAULTS
 from dynafast.sim.sla.kinds import KINDS
 
 NODES_MIN = 3
@@ -26,9 +26,6 @@ LAST_CALM_NS = SECOND
 STARTED_NS = 2 * SECOND  # until then a node is still starting, which would be a second event beside the fault
 TWO_WORKERS_SHARE = 0.3  # of the runs that have enough nodes for three such machines
 ORDINARY_ONE_IN = 10  # of the ordinary seeds, which add an SLA run
-
-# Those seeds must pass. Some calls miss their limit beside the other faults, as ``dynafast sim --sla`` shows.
-ORDINARY_FAULTS = (KILLED, FROZEN, CUT_FROM_CLIENTS, SLOW_DISK)
 
 
 class SlaSimulation(Simulation):
