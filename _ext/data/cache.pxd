@@ -2,17 +2,22 @@
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
-from dynafast._ext.codec cimport Cursor
 
-
-cdef struct Item:                   # in a segment; the key and the stored bytes follow
+cdef struct Item:                   # in a segment; the key and the packed record follow
     uint64_t digest                 # of the record; 0: not known
     uint32_t span                   # bytes up to the next item, a multiple of 8
-    uint32_t size                   # of the stored bytes
+    uint32_t size                   # of the stored bytes, before they were packed
     uint32_t epoch                  # of the record's partition when the record was kept
     uint16_t key_size               # 0: the item is dead, and in no index
     uint8_t uses                    # each is worth one pass through the main queue
     uint8_t queue                   # SMALL or MAIN
+
+
+cdef struct Kept:                   # a record in the cache; valid until that is changed
+    const uint8_t *data
+    Py_ssize_t size                 # of the stored bytes; 0: the store has no record
+    uint64_t digest                 # 0: not known
+    bint is_packed
 
 
 cdef struct Segment:                # one allocation; items follow
@@ -52,6 +57,8 @@ cdef struct Table:
 
 
 cpdef uint64_t siphash13(bytes data, uint64_t secret) noexcept
+cdef void unpack(const Kept *kept, uint8_t *stored) noexcept
+cdef bytes unpacked(const Kept *kept)
 
 
 cdef class Digests:
@@ -86,7 +93,8 @@ cdef class HotRecords:
     cdef uint32_t *ghosts           # fingerprints of keys that the small queue dropped lately; owned
     cdef uint64_t ghost_mask
     cdef dict guests                # key -> Guest
-    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored, uint64_t *digest=*) except -1
+    cdef bint find(self, bytes key, uint32_t epoch, Kept *kept) except -1
+    cdef bint find_small(self, bytes key, uint32_t epoch, Py_ssize_t limit, Kept *kept) except -1
     cdef bint has(self, bytes key, uint32_t epoch, uint64_t digest) except -1
     cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch, uint64_t digest) except -1
     cdef int note_absent(self, bytes key) except -1

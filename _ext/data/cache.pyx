@@ -1,9 +1,9 @@
-"""A bounded cache of the records that are used most. It keeps their stored bytes, and no Python object for any of them.
+"""A bounded cache of the records that are used most. It keeps their packed bytes, and no Python object for any of them.
 
 Source: S3-FIFO (Yang et al., SOSP 2023). A new record enters a small queue. If it is not used again before it reaches
 the end of that queue, the cache drops it; so a scan pushes nothing else out. A record that is used again, or that was
-dropped only lately, goes to the main queue, where it stays one pass for each use. The small queue may borrow memory
-that the main queue does not need, up to half of the cache: a stream of new keys does not take all of it.
+dropped only lately, goes to the main queue, where it stays one pass for each use. While the main queue has free memory,
+new records enter there, so records that fit are never dropped.
 
 A queue is a log of segments. The cache frees the oldest segment as a whole, and appends again what deserves to stay. So
 it counts its memory exactly, and does not fragment the heap when the sizes of records change.
@@ -20,7 +20,8 @@ May not: read or write a store, or judge whether a record is still up to date. `
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
-from libc.string cimport memcmp, memcpy
+from libc.stdint cimport UINT32_MAX
+from libc.string cimport memcmp, memcpy, memset
 
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.xxh3 cimport OWN_MAX, hash_small
@@ -33,12 +34,12 @@ cdef extern from *:
 cdef enum:
     SMALL = 0                       # the queues
     MAIN = 1
-    SMALL_SHARE = 10                # the small queue has capacity / SMALL_SHARE bytes,
-    BORROWED_SHARE = 2              # and up to capacity / BORROWED_SHARE while the main queue leaves them
+    SMALL_SHARE = 10                # the small queue has capacity / SMALL_SHARE bytes, and what the main queue leaves
     LARGE_SHARE = 16                # a record of more than capacity / LARGE_SHARE bytes is not kept
     SEGMENT_SHARE = 32              # a segment has capacity / SEGMENT_SHARE bytes,
     SEGMENT_MAX = 64 * 1024         # and at most these: recycling it takes some tens of microseconds
     ALONE_SHARE = 8                 # an item of more than a segment's size / ALONE_SHARE gets a segment of its own
+    DEAD_SHARE = 16                 # a full cache compacts its main queue if more than 1 / DEAD_SHARE of it is dead
     USES_MAX = 3
     SLACK = 8                       # behind each item: a record grows by a few bytes when it is overwritten
     PATIENCE = 16                   # segments that one insertion recycles before it drops used records too
@@ -95,6 +96,7 @@ cdef uint64_t _mask_for(Py_ssize_t count, int bits_max) noexcept:
 
 
 include "cache_digests.pxi"
+include "cache_packing.pxi"
 
 
 @cython.final
@@ -116,9 +118,7 @@ cdef class HotRecords:
     """
 
     def __cinit__(self, Py_ssize_t capacity, Py_ssize_t digest_bytes=0, uint64_t secret=0):
-        if capacity < 0:
-            raise ValueError(f"capacity must be at least 0 bytes, got {capacity}")
-        self.capacity = capacity
+        self.capacity = _checked_capacity(capacity)
         self.segment_size = min(capacity // SEGMENT_SHARE, <Py_ssize_t>SEGMENT_MAX)
         self.guests = {}
         self.digests = Digests(digest_bytes, secret)
@@ -155,30 +155,32 @@ cdef class HotRecords:
             count += self.shards[i].count
         return count
 
-    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored, uint64_t *digest=NULL) except -1:
-        """Point *stored* at the bytes of a key and count the use; return False if there are none of this *epoch*.
+    def resize(self, Py_ssize_t capacity):
+        """Change the capacity. The records that no longer fit are dropped at once, so lower it in small steps."""
+        self.capacity = _checked_capacity(capacity)
+        self._shrink()
 
-        The bytes are valid until the cache is changed. They are empty if the store has no record.
-        *digest* is set too, except for a guest.
-        """
-        cdef Py_ssize_t key_size = len(key)
-        cdef Cell *cell = self._cell(_hash_of(key), _chars(key), key_size)
-        cdef Item *item = NULL if cell == NULL else cell.item
+    cdef bint find(self, bytes key, uint32_t epoch, Kept *kept) except -1:
+        """Point *kept* at the record of a key and count the use; return False if there is none of this *epoch*."""
         cdef Guest guest
-        if item != NULL and item.epoch == epoch:
-            self.hits += 1
-            item.uses += item.uses < USES_MAX
-            stored.at = _key_of(item) + item.key_size
-            stored.end = stored.at + item.size
-            if digest != NULL:
-                digest[0] = item.digest
+        if self.find_small(key, epoch, UINT32_MAX, kept):
             return True
         guest = self.guests.get(key) if self.guests else None
         if guest is None or guest.stored is None or guest.epoch != epoch:
             self.misses += 1
             return False
-        stored.at = _chars(guest.stored)
-        stored.end = stored.at + PyBytes_GET_SIZE(guest.stored)
+        kept[0] = Kept(data=_chars(guest.stored), size=PyBytes_GET_SIZE(guest.stored), digest=0, is_packed=False)
+        return True
+
+    cdef bint find_small(self, bytes key, uint32_t epoch, Py_ssize_t limit, Kept *kept) except -1:
+        """Do as `find`, but only for a record of less than *limit* bytes that is no guest. This counts no miss."""
+        cdef Cell *cell = self._cell(_hash_of(key), _chars(key), len(key))
+        cdef Item *item = NULL if cell == NULL else cell.item
+        if item == NULL or item.epoch != epoch or item.size >= limit:
+            return False
+        self.hits += 1
+        item.uses += item.uses < USES_MAX
+        kept[0] = Kept(data=_key_of(item) + item.key_size, size=item.size, digest=item.digest, is_packed=True)
         return True
 
     cdef bint has(self, bytes key, uint32_t epoch, uint64_t digest) except -1:
@@ -194,7 +196,8 @@ cdef class HotRecords:
     cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch, uint64_t digest) except -1:
         """Keep a copy of *stored*, which must not lie in the cache. It replaces what the key has, and ends a guest."""
         cdef Py_ssize_t key_size = len(key)
-        cdef Py_ssize_t needed = <Py_ssize_t>sizeof(Item) + key_size + size
+        cdef Py_ssize_t needed
+        cdef Head head
         cdef uint64_t hash = _hash_of(key)
         cdef Shard *shard = &self.shards[hash & self.shard_mask]
         cdef Cell *cell
@@ -202,6 +205,8 @@ cdef class HotRecords:
         cdef int uses = 0, queue = SMALL
         if not 8 <= key_size <= 0xFFFF:     # eviction could not find such an item again
             return self.forget(key)
+        _pack(stored, size, &head)
+        needed = <Py_ssize_t>sizeof(Item) + key_size + head.size + size - head.covered
         if needed > self.capacity // LARGE_SHARE or (4 * shard.count >= 3 * shard.mask and not self._grow(shard)):
             self.overflowed = True
             return self.forget(key)
@@ -213,7 +218,7 @@ cdef class HotRecords:
         item = cell.item
         if item != NULL:
             uses, queue = min(item.uses + 1, <int>USES_MAX), item.queue
-        elif self.ghosts[hash & self.ghost_mask] == _fingerprint(hash):
+        elif _has_free_memory(self, needed) or self.ghosts[hash & self.ghost_mask] == _fingerprint(hash):
             queue = MAIN
         if item == NULL or not needed <= item.span <= 2 * needed:
             item = self._append(queue, (needed + SLACK + 7) & ~7)
@@ -231,7 +236,8 @@ cdef class HotRecords:
         item.epoch = epoch
         item.digest = digest
         item.uses = <uint8_t>uses
-        memcpy(_key_of(item) + key_size, stored, size)
+        memcpy(_key_of(item) + key_size, head.packed, head.size)
+        memcpy(_key_of(item) + key_size + head.size, stored + head.covered, size - head.covered)
         self._shrink()
         return 0
 
@@ -429,23 +435,22 @@ cdef class HotRecords:
         for queue in range(2):
             if 2 * self.queues[queue].dead > self.queues[queue].size + self.segment_size:
                 self._recycle(queue, KEEP_ALL)
-        while (
-            small.size + main.size > max(0, self.capacity - self.index_size - self.digests.size)
-            or small.size > max(0, self.capacity // BORROWED_SHARE - self.index_size)
-        ):
-            queue = SMALL if small.size > self.capacity // SMALL_SHARE or main.oldest == NULL else MAIN
-            self._recycle(queue, KEEP_USED if recycled < PATIENCE else KEEP_NONE)
+        while small.size + main.size > max(0, _queues_capacity(self)):
             recycled += 1
+            # A record that grows moves, and leaves a dead item. Moving others costs less than reading them again.
+            if recycled <= PATIENCE and main.dead > main.size // DEAD_SHARE:
+                self._recycle(MAIN, KEEP_ALL)
+                continue
+            queue = SMALL if small.size > self.capacity // SMALL_SHARE or main.oldest == NULL else MAIN
+            self._recycle(queue, KEEP_USED if recycled <= PATIENCE else KEEP_NONE)
             self.overflowed = True
 
     # ---- for Python
 
     def get(self, bytes key not None):
         """Return the bytes of a key and count the use, or None if the cache does not have it."""
-        cdef Cursor stored
-        if not self.find(_checked(key), 0, &stored):
-            return None
-        return PyBytes_FromStringAndSize(<const char *>stored.at, stored.end - stored.at)
+        cdef Kept kept
+        return unpacked(&kept) if self.find(_checked(key), 0, &kept) else None
 
     def put(self, bytes key not None, bytes stored not None):
         """Keep the bytes of a key."""
@@ -454,6 +459,22 @@ cdef class HotRecords:
     def drop(self, bytes key not None):
         """Drop a key, if it is there."""
         self.forget(_checked(key))
+
+
+cdef inline Py_ssize_t _queues_capacity(HotRecords hot) noexcept:
+    return hot.capacity - hot.index_size - hot.digests.size
+
+
+cdef inline bint _has_free_memory(HotRecords hot, Py_ssize_t needed) noexcept:
+    """Whether the main queue can take *needed* bytes, even in a new segment, and leave the small queue its share."""
+    cdef Py_ssize_t small_size = max(hot.queues[<int>SMALL].size, hot.capacity // SMALL_SHARE)
+    return small_size + hot.queues[<int>MAIN].size + max(needed, hot.segment_size) <= _queues_capacity(hot)
+
+
+cdef Py_ssize_t _checked_capacity(Py_ssize_t capacity) except -1:
+    if capacity < 0:
+        raise ValueError(f"capacity must be at least 0 bytes, got {capacity}")
+    return capacity
 
 
 cdef bytes _checked(bytes key):

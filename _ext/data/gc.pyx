@@ -7,12 +7,11 @@ from dynafast.errors import CorruptRecordError
 from dynafast.storage.interface import Batch, Family
 
 cimport cython
-from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport UINT64_MAX
 
 from dynafast._ext.clock cimport ms_to_time
-from dynafast._ext.codec cimport Cursor
 from dynafast._ext.data.atomic cimport accepted, is_fenced_tombstone
+from dynafast._ext.data.cache cimport Kept, unpacked
 from dynafast._ext.data.reaping cimport HINT, NOTHING, OTHER, SAME, has_atomic_value, has_expired_values, look_up
 from dynafast._ext.data.record cimport RETRY_MS, Local, gc_due, load_stored, stored_bytes, without_expired_values
 from dynafast._ext.data.records cimport COST_SIZE, NONE
@@ -31,10 +30,10 @@ cdef object _META = Family.META
 
 cdef bytes _stored(Records records, bytes object_key, bint is_slow):
     """Return what the store has under a key. On a slow disk, take it from the cache, where a `Prefetch` has put it."""
-    cdef Cursor cached
+    cdef Kept cached
     if is_slow and records.hot.find(object_key, records.clear_counts[records.partition_of(object_key)], &cached):
-        if cached.at != cached.end:
-            return PyBytes_FromStringAndSize(<const char *>cached.at, cached.end - cached.at)
+        if cached.size:
+            return unpacked(&cached)
     return records.disk.get(object_key)
 
 

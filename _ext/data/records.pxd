@@ -2,8 +2,8 @@
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from dynafast._ext.codec cimport Buffer, Cursor
-from dynafast._ext.data.cache cimport HotRecords
+from dynafast._ext.codec cimport Buffer
+from dynafast._ext.data.cache cimport HotRecords, Kept
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.staging cimport StagedWrites
 
@@ -49,6 +49,8 @@ cdef class Records:
     cdef Record load(self, bytes object_key, Local *local)
     cdef Record peek(self, bytes object_key, Local *local, bint borrow)
     cdef Record cached(self, bytes object_key, Py_ssize_t partition, Local *local, bint borrow)
+    cdef Record lend(self, bytes object_key, Py_ssize_t partition)
+    cdef Record _unpack(self, const Kept *kept, Py_ssize_t partition, Local *local, bint borrow)
     cdef bint keeps_digests(self) noexcept
     cdef bint recalls(self, bytes object_key, uint64_t digest, bint to_replace) except -1
     cdef bint is_known_as(self, bytes object_key, uint64_t digest) except -1

@@ -11,13 +11,14 @@ from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Family, partition_range
 
 from cpython.bytearray cimport PyByteArray_AS_STRING
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport UINT64_MAX
-from libc.string cimport memcpy, memset
+from libc.string cimport memset
 
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport store_be
+from dynafast._ext.data.cache cimport unpack, unpacked
 from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.data.record cimport borrow_stored, gc_due, load_stored, put_stored, write_name
 
@@ -141,18 +142,28 @@ cdef class Records:
 
     cdef Record cached(self, bytes object_key, Py_ssize_t partition, Local *local, bint borrow):
         """Do as `peek`, but return None if the cache does not have the key."""
-        cdef Cursor stored
-        cdef Record record = self.lent
-        cdef uint64_t digest = 0
-        if not self.hot.find(object_key, self.clear_counts[partition], &stored, &digest):
+        cdef Kept kept
+        if not self.hot.find(object_key, self.clear_counts[partition], &kept):
             return None
-        if stored.at != stored.end:
-            if borrow and stored.end - stored.at < LENT_MAX:
-                memcpy(PyBytes_AS_STRING(self.lent_bytes), stored.at, stored.end - stored.at)
-                borrow_stored(record, self.lent_bytes, stored.end - stored.at, local)
+        return self._unpack(&kept, partition, local, borrow)
+
+    cdef Record lend(self, bytes object_key, Py_ssize_t partition):
+        """Do as `cached` with *borrow*, but return None for a record that is too large to be lent. Count no miss."""
+        cdef Kept kept
+        cdef Local local
+        if not self.hot.find_small(object_key, self.clear_counts[partition], LENT_MAX, &kept):
+            return None
+        return self._unpack(&kept, partition, &local, borrow=True)
+
+    cdef Record _unpack(self, const Kept *kept, Py_ssize_t partition, Local *local, bint borrow):
+        cdef Record record = self.lent
+        if kept.size:
+            if borrow and kept.size < LENT_MAX:
+                unpack(kept, <uint8_t *>PyBytes_AS_STRING(self.lent_bytes))
+                borrow_stored(record, self.lent_bytes, kept.size, local)
             else:
-                record = load_stored(PyBytes_FromStringAndSize(<const char *>stored.at, stored.end - stored.at), local)
-            record.hashed = digest
+                record = load_stored(unpacked(kept), local)
+            record.hashed = kept.digest
             if local.hint_count or self.mode_at(partition) != NONE:
                 return record
         memset(local, 0, sizeof(Local))

@@ -47,11 +47,32 @@ def test_what_fits_is_all_kept() -> None:
     assert len(hot) == 40
 
 
-def test_records_that_nobody_uses_again_take_half_of_the_room() -> None:
+def test_records_that_were_only_written_may_fill_the_cache():
     hot = HotRecords(CAPACITY)
+    for number in range(88):
+        hot.put(key(number), record(1))
+    assert len(hot) == 88
+
+
+def test_a_resized_cache_keeps_its_new_bound():
+    hot = HotRecords(CAPACITY)
+    hot.resize(2 * CAPACITY)
     for number in range(1000):
         hot.put(key(number), record(1))
-    assert 0.4 * CAPACITY < hot.size <= CAPACITY // 2
+    assert 1.8 * CAPACITY < hot.size <= 2 * CAPACITY
+    hot.resize(CAPACITY // 2)
+    assert 0 < hot.size <= CAPACITY // 2
+    with pytest.raises(ValueError, match="at least 0"):
+        hot.resize(-1)
+
+
+def test_packing_returns_any_bytes_as_they_were():
+    rng, hot = random.Random(3), HotRecords(1 << 20)
+    for _ in range(5000):
+        pieces = [bytes(40), b"a" * 40, *(rng.randbytes(40) for _ in range(rng.randrange(4)))]
+        stored = b"".join(rng.choice(pieces)[rng.randrange(3) : rng.randrange(41)] for _ in range(rng.randrange(30)))
+        hot.put(key(1), stored)
+        assert hot.get(key(1)) == stored
 
 
 def test_records_that_are_used_again_take_all_of_the_room() -> None:
