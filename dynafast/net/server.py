@@ -435,6 +435,8 @@ class _Server:
             return self._schedule.end_tick()
         self._pacing.tick(time.monotonic())
         self._store.tick()
+        cache = self._node.cluster.replica.hot
+        cache.resize(self._store.record_cache_capacity(cache.size + cache.digests.size))
         stopped = self._store.fatal is not None or self._tick_loop.tick(time.monotonic_ns())
         self._events.tick(time.monotonic_ns())
         self._node.runner.component(LogLosses).lines = lost_lines()

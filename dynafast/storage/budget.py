@@ -40,12 +40,14 @@ class Budget:
         disk: the store's share of the size of its disk, or None. On a small disk, memtables and files are smaller, so
             that a flush or a compaction fits into the reserve (`dynafast.storage.reserve`).
         memtable_scale: see `staggered`.
+        is_cache_fixed: whether the record cache must not borrow more (`dynafast.storage.loan`).
     """
 
     total: int = MEMORY_DEFAULT_MIB * MIB
     record_cache: int = MEMORY_DEFAULT_MIB * MIB // 2
     disk: int | None = None
     memtable_scale: float = 1.0
+    is_cache_fixed: bool = False
 
     def staggered(self) -> Budget:
         """Return this budget with memtables that are smaller by a random part. The block cache gets the rest.
@@ -105,13 +107,15 @@ def plan(
         workers: the number of nodes that share *limit* and *disk*.
     """
     disk = disk and disk // workers
+    is_fixed = cache_mib is not None
     if memory_mib is not None:
-        return Budget(memory_mib * MIB, memory_mib * MIB // 2 if cache_mib is None else cache_mib * MIB, disk)
+        cache_bytes = memory_mib * MIB // 2 if cache_mib is None else cache_mib * MIB
+        return Budget(memory_mib * MIB, cache_bytes, disk, is_cache_fixed=is_fixed)
     total = MEMORY_DEFAULT_MIB
     if limit is not None:
         total = max(MEMORY_MIN_MIB, min(total, (limit * 3 // 4 // workers - PROCESS_BYTES) // MIB))
     cache = total // 2 if cache_mib is None else cache_mib
-    return Budget((total - total // 2 + cache) * MIB, cache * MIB, disk)
+    return Budget((total - total // 2 + cache) * MIB, cache * MIB, disk, is_cache_fixed=is_fixed)
 
 
 def disk_size(path: Path) -> int | None:

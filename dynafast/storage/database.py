@@ -39,7 +39,14 @@ from dynafast.storage.manifest import remove_table
 from dynafast.storage.readers import ReadGate
 from dynafast.storage.reserve import Reserve
 from dynafast.storage.sectors import BadSectors
-from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
+from dynafast.storage.tuning import (
+    PARTITIONED_INDEXES,
+    block_cache,
+    database_options,
+    family_options,
+    indexes_fit,
+    write_options,
+)
 from dynafast.system.threads import can_start_thread
 
 REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether a full disk has room again
@@ -120,7 +127,8 @@ class Database(Committer):
     def _open(self) -> None:
         prepare(self._path)
         self.reserve.lend()
-        options = family_options(self.budget)
+        self._blocks = block_cache(self.budget)
+        options = family_options(self.budget, self._blocks)
         for file in self.corrupt_files:
             if file.family is None:
                 options[Family.OBJECTS].set_enable_blob_gc(False)

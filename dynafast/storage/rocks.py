@@ -28,6 +28,7 @@ from dynafast.storage.guard import RestartGuard
 from dynafast.storage.headroom import COPIES, Headroom
 from dynafast.storage.inodes import EXHAUSTED, SCARCE, count_inodes
 from dynafast.storage.interface import Batch, Family, Space
+from dynafast.storage.loan import CacheLoan
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import PLENTY, RESERVE_MAX
@@ -77,6 +78,7 @@ class RocksStore(Database):
         self._gauge = SpaceGauge(
             path, self, self._headroom, self.eraser, stored=lambda: self.usage()[1], written=lambda: self.accepted_bytes
         )
+        self._loan = CacheLoan(self.budget)
         self._freer = FileFreer(path)
         self._guard = RestartGuard(path, self)
         self._inodes = count_inodes(path)
@@ -258,6 +260,11 @@ class RocksStore(Database):
                 backlog = self.backlog()
                 self.throttle.adjust(backlog.pressure)
                 self._fit_indexes(backlog.size)
+                self._loan.store_size = backlog.size
+
+    def record_cache_capacity(self, used: int) -> int:
+        """Return how many bytes the record cache may have, if it has *used* now. Call this after each `tick`."""
+        return self._loan.adjust(self._blocks, used)
 
     def _backlog_is_due(self) -> bool:
         """Whether to ask RocksDB for its backlog. That is slow, and a few writes cannot change it much."""

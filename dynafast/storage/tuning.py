@@ -61,11 +61,16 @@ def database_options(budget: Budget) -> Options:
     return options
 
 
-def family_options(budget: Budget) -> dict[str, Options]:
-    """Return the options of each column family. All families share one block cache."""
-    table = BlockBasedOptions()
+def block_cache(budget: Budget) -> Cache:
+    """Return an empty block cache."""
     # The shards of the LRU cache are too small for whole filters, which would evict each other.
-    table.set_block_cache(Cache.new_hyper_clock_cache(budget.block_cache, _BLOCK_SIZE))
+    return Cache.new_hyper_clock_cache(budget.block_cache, _BLOCK_SIZE)
+
+
+def family_options(budget: Budget, blocks: Cache | None = None) -> dict[str, Options]:
+    """Return the options of each column family. All families share the block cache *blocks*, or a new one."""
+    table = BlockBasedOptions()
+    table.set_block_cache(block_cache(budget) if blocks is None else blocks)
     # Keep index and filter blocks in the cache too. Otherwise their memory would grow with the data, without a limit.
     table.set_cache_index_and_filter_blocks(True)
     table.set_pin_l0_filter_and_index_blocks_in_cache(True)
