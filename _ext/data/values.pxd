@@ -4,6 +4,8 @@ from libc.stdint cimport int64_t
 
 cimport cython
 
+from dynafast._ext.data.atomic cimport Register
+
 
 cdef enum:
     WORDS_LIMIT = 100000            # of a command: more would take too long at once
@@ -25,5 +27,6 @@ cdef class Value:
 
 
 cdef Value value_of(bytes data, int64_t end, int64_t now, bint collection)
+cdef Value value_in(Register state, int64_t now)
 cdef object apply(Value value, list operation)
 cdef bint is_blind(list operation) except -1

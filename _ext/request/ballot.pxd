@@ -2,6 +2,7 @@
 
 from libc.stdint cimport int64_t, uint64_t
 
+from dynafast._ext.codec cimport Buffer
 from dynafast._ext.data.atomic cimport ChangeOutcome, Register
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Record
@@ -55,4 +56,10 @@ cdef class ChangeRequest(NodeOperation):
     cdef int give_up(self, str code, str message) except -1
 
 
+cdef int put_result(Buffer out, object result, Register register, uint64_t now) except -1
 cdef Deferred later_change(RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change)
+
+
+cdef inline bint is_first_read(Change change) noexcept:
+    """Whether a request is a read whose response counts against limits: no retry, and not the start of an update."""
+    return not (change.name or change.for_update or change.unanswered)

@@ -204,7 +204,7 @@ cdef class ChangeRequest(NodeOperation):
             self.table.stats.note(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.started_ns)
             self.register = register
             size = 0 if register.value is None else PyBytes_GET_SIZE(register.value)
-            if size >= COUNTED_SIZE and not (self.change.name or self.change.for_update or self.change.unanswered):
+            if size >= COUNTED_SIZE and is_first_read(self.change):
                 charge_response(self.client, self.object_key[8:], 0, size)
             if self.change.action == RUN:   # the connection of a redis client takes the replies as they are
                 time = self.table.clock.now()
@@ -222,11 +222,8 @@ cdef class ChangeRequest(NodeOperation):
         return [*(self.earlier or ()), *self.awaited.timeline(False)]     # a conflict has its majority too
 
     cdef int fields(self, Buffer out) except -1:
-        put_head(out, ARRAY, 4)
-        encode_item(out, self.register.value if self.change.action == READ else self.outcome.result, 0)
-        put_uint(out, self.register.version)
-        put_uint(out, self.register.end)
-        return put_uint(out, self.table.clock.now())
+        result = self.register.value if self.change.action == READ else self.outcome.result
+        return put_result(out, result, self.register, self.table.clock.now())
 
     cdef int restart(self) except -1:
         """End this request without a response, and start its change again, so that it can go to another node."""
@@ -292,6 +289,15 @@ cdef class DeferredAtomic(Deferred):
 
     cdef int begin(self) except -1:
         return self.table.begin_change(self.conn, self.id, self.key, self.change)
+
+
+cdef int put_result(Buffer out, object result, Register register, uint64_t now) except -1:
+    """Encode the response to a change or a read, after which the key has the state *register*."""
+    put_head(out, ARRAY, 4)
+    encode_item(out, result, 0)
+    put_uint(out, register.version)
+    put_uint(out, register.end)
+    return put_uint(out, now)
 
 
 cdef Deferred later_change(RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change):

@@ -8,6 +8,7 @@ from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport vote
 from dynafast._ext.request.activity cimport DISK, waited
 from dynafast._ext.request.agreement cimport apply_change, release
+from dynafast._ext.wire.gate cimport COUNTED_SIZE, charge_response
 
 
 cdef inline bint _is_alone(RequestTable table, Py_ssize_t partition) except -1:
@@ -16,6 +17,58 @@ cdef inline bint _is_alone(RequestTable table, Py_ssize_t partition) except -1:
 
 cdef inline bint _is_unsynced(RequestTable table, bytes object_key) except -1:
     return table.replica.unsynced and object_key in table.replica.unsynced
+
+
+cdef class LoneReader(Outcome):
+    """Serves reads from the record cache, without a request. A read that it cannot serve has left no trace."""
+
+    def __init__(self, Proposer proposer not None):
+        self.proposer = proposer
+
+    cdef Register state(self, bytes key):
+        """Return the state of a key if a client may be shown it now; None if that takes a request."""
+        cdef RequestTable table = self.proposer.table
+        cdef bytes object_key = locate_key(table, _ATOMIC, key, PyBytes_GET_SIZE(key))
+        cdef Py_ssize_t partition = table.view.locate(leading_position(object_key))
+        cdef Record held
+        if not _is_alone(table, partition) or table.voters.mine(partition) == 0:
+            return None
+        if self.proposer.unsettled and object_key in self.proposer.unsettled:
+            return None
+        # A staged write is unsynced too, so the store has accepted whatever passes.
+        if _is_unsynced(table, object_key) or table.awaits_record(object_key):
+            return None
+        held = table.replica.lend(object_key, partition)
+        return None if held is None else readable(held, table.clock.now())
+
+    cdef int count(self, Connection conn, bytes key, Register state) except -1:
+        """Count a read that gets *state* as its response."""
+        cdef RequestTable table = self.proposer.table
+        reached("read-needs-no-request")
+        table.stats.sample(0)
+        table.stats.note(conn, ATOMIC_READING, table.now_ns)
+        if state.value is not None and PyBytes_GET_SIZE(state.value) >= COUNTED_SIZE:
+            charge_response(conn, _ATOMIC + key, 0, PyBytes_GET_SIZE(state.value))
+        return 0
+
+    cdef bint responds(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
+        """Respond to the first copy of a plain READ if that needs no request; return whether it has its response."""
+        cdef RequestTable table = self.proposer.table
+        cdef Register state
+        if change.settles or not is_first_read(change):
+            return False
+        table.clock.observe(change.sent)
+        state = self.state(key)
+        if state is None or state.apply(change, table.clock.now(), floor=0).code is not None:
+            return False
+        if not conn.lost:
+            self.count(conn, key, state)
+            self.shown = state
+            conn.changed(id, self, large=False)
+        return True
+
+    cdef int fields(self, Buffer out) except -1:
+        return put_result(out, self.shown.value, self.shown, self.proposer.table.clock.now())
 
 
 cdef class LoneRequest(LocalAttempt):

@@ -192,6 +192,10 @@ cdef class Handler(MemoryBudget):
         uint64_t epoch, bytes record, uint64_t replaced,
     ) except -1
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
+    # `state_at_once` returns the `Register` of an atomic key if a read needs no request; else None. The caller may still
+    # refuse that read. If it responds with the state, it must call `count_read`.
+    cdef object state_at_once(self, bytes key)
+    cdef int count_read(self, Connection conn, bytes key, object state) except -1
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1
     cdef int propose(

@@ -43,6 +43,12 @@ cdef class Handler(MemoryBudget):
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         raise NotImplementedError
 
+    cdef object state_at_once(self, bytes key):
+        return None
+
+    cdef int count_read(self, Connection conn, bytes key, object state) except -1:
+        raise NotImplementedError
+
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1:
         raise NotImplementedError
 

@@ -1,3 +1,4 @@
+from collections.abc import Callable
 from typing import Any, Protocol, final
 
 from dynafast._ext.wire.connection import Connection, Handler
@@ -29,7 +30,16 @@ WORD_COST: int
 
 def error_reply(error: RequestError) -> str: ...
 def reply_size(reply: Any) -> int: ...
-def run_directly(name: bytes, arity: int, *, reads: bool, lww: bool, each: bytes | None = None) -> None: ...
+def run_directly(
+    name: bytes,
+    arity: int,
+    *,
+    reads: bool,
+    lww: bool,
+    each: bytes | None = None,
+    only_at_once: bool = False,
+    shape: Callable[[Any, list[bytes], int], Any] | None = None,
+) -> None: ...
 
 class _Node(Protocol):
     def command(self, connection: RespConnection, words: list[bytes]) -> Any: ...

@@ -1,15 +1,20 @@
 # Part of resp.pyx: the commands that need no Python code at the client's node. Each is one operation on one key, or the
 # same operation on each of several keys. The command table names them. Malformed ones are left to it, for the error.
+#
+# A read makes no request if the node has the state of its key at hand. Most reads of collections are direct only then,
+# since the reply to a request would need a `ReplyBudget`.
 
 from dynafast.protocol.limits import KEY_MAX, RECORD_MAX
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
 
-from dynafast._ext.data.values cimport WORDS_LIMIT
+from dynafast._ext.data.atomic cimport Register
+from dynafast._ext.data.values cimport WORDS_LIMIT, value_in
 
 cdef enum:
     PLACES = 256                    # of the hash table of direct commands
-    NAME_MAX = 8                    # commands with longer names are rare
-    SINGLE_WORDS_MAX = 16           # so are those on one key with more words, whose memory a `Procedure` counts
+    EXACT_MAX = 8                   # letters of a name that its code tells exactly
+    NAME_MAX = 24
+    SINGLE_WORDS_MAX = 16           # longer commands on one key are rare, and a `Procedure` counts their memory
 
 cdef enum Form:
     SINGLE                          # on one key
@@ -33,12 +38,15 @@ UNLIMITED = frozenset(
 
 @cython.final
 cdef class Direct:
+    cdef bytes name                 # in lower case
     cdef bytes operation
     cdef list bare                  # the operations of a key if there are no arguments
     cdef Py_ssize_t least, most     # words
     cdef int form
     cdef bint reads, lww
     cdef bint is_unlimited
+    cdef bint only_at_once          # it is direct only if it needs no request
+    cdef object shape               # gives the reply its types; or None
     cdef int plain                  # the `Kind` for its shortest form on a last-write-wins key; FREE: it has none
 
 
@@ -47,13 +55,13 @@ cdef list _DIRECT = [None] * PLACES
 
 
 cdef inline uint64_t _code(const uint8_t *name, Py_ssize_t size) noexcept:
-    """Return the letters of a name, in lower case, as a number; 0 if it is too long."""
+    """Return the last letters of a name, in lower case, as a number; 0 if it is too long."""
     cdef uint64_t code = 0
     cdef Py_ssize_t i
     if size <= NAME_MAX:
         for i in range(size):
             code = code << 8 | name[i] | 0x20
-    return code
+    return code if size <= EXACT_MAX else code * size
 
 
 cdef inline uint8_t _place(uint64_t code) noexcept:
@@ -64,13 +72,28 @@ cdef inline uint8_t _place(uint64_t code) noexcept:
     return place
 
 
-def run_directly(bytes name not None, Py_ssize_t arity, *, bint reads, bint lww, bytes each=None):
-    """Let connections run a command without asking the node. *each*: its operation on each of several keys."""
+cdef inline Direct _direct_named(const Argument *name):
+    cdef Direct direct = <Direct>_DIRECT[_place(_code(name.at, name.size))]
+    if direct is None or name.size != PyBytes_GET_SIZE(direct.name):
+        return None
+    return direct if name.size <= EXACT_MAX or _named(name, direct.name, name.size) else None
+
+
+def run_directly(
+    bytes name not None, Py_ssize_t arity, *, bint reads, bint lww, bytes each=None, bint only_at_once=False, shape=None
+):
+    """Let connections run a command without asking the node. *each*: its operation on each of several keys.
+
+    A read that is direct *only_at_once* may have a *shape*, as in `dynafast.core.redis.table.Command`.
+    """
     cdef Direct direct = Direct()
     cdef uint64_t code = _code(name, len(name))
-    if code == 0 or _DIRECT.count(None) < PLACES // 2:
+    if code == 0 or _codes[_place(code)] or _DIRECT.count(None) < PLACES // 2:
         return                              # the node runs it
     direct.operation, direct.reads, direct.lww = each or name, reads, lww
+    direct.name = name.lower()
+    direct.only_at_once = only_at_once
+    direct.shape = shape
     direct.is_unlimited = direct.operation in UNLIMITED
     direct.bare = [[direct.operation]]
     direct.least = abs(arity)
@@ -85,8 +108,10 @@ cdef inline int _begin_direct(RespConnection conn) except -1:
     """Begin the present command if it is direct. Return a `Progress`."""
     cdef Argument *args = conn.reader.args
     cdef Py_ssize_t count = conn.reader.count, i
-    cdef Direct direct = <Direct>_DIRECT[_place(_code(args[0].at, args[0].size))]
+    cdef Direct direct = _direct_named(&args[0])
     if direct is None or not (direct.least <= count <= direct.most and (conn.atomic or direct.lww)):
+        return NOT_MINE
+    if direct.only_at_once and (conn.delayed is not None or not conn.atomic):
         return NOT_MINE
     if direct.form == PAIRS and (count % 2 == 0 or not conn.key_by_key):
         return NOT_MINE
@@ -111,33 +136,66 @@ cdef inline bytes _key_at(RespConnection conn, Py_ssize_t i):
 
 
 cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
-    cdef Py_ssize_t count = conn.reader.count, slot, i
+    cdef Py_ssize_t count = conn.reader.count, slot
     cdef bytes key = _key_at(conn, 1)
     cdef int kind = direct.plain if direct.plain != FREE and not conn.atomic and count == direct.least else ONE_KEY
-    cdef list operations = direct.bare, operation
     cdef KeyRequest request
+    cdef Register state
     cdef Hold hold
     if _must_wait(conn, key, direct.reads):
         return MUST_WAIT
+    state = _state_at_once(conn, direct, key)
+    if state is None and direct.only_at_once:
+        return NOT_MINE
     if conn.gate is not None and (refusal := _admit_single(conn, direct, key)) is not None:
         return _say(conn, _refusal(refusal))
+    if state is not None:
+        reply = _read_state(conn, direct, key, state)
+        _finish(conn, _take_slot(conn, FREE), reply)
+        return HANDLED
     slot = _take_slot(conn, kind)
     if kind == PLAIN_GET:                   # these two are a get and a put as they are, and need no `KeyRequest`
         hold = _send_get(conn, slot, key)
     elif kind == PLAIN_SET:
         hold = _send_put(conn, slot, key, _word(conn, 2), None, 0, overwrite=True, touch=False)
     else:
-        if count > 2:
-            operation = [direct.operation] * (count - 1)
-            for i in range(2, count):
-                operation[i - 1] = _word(conn, i)
-            operations = [operation]
-        request = _request(key, operations, conn.atomic, direct.reads)
+        request = _request(key, _operations(conn, direct), conn.atomic, direct.reads)
         _keep(conn, slot, request)
         hold = _send(conn, slot, request)
     if hold != HOLDS_NOTHING and conn.kinds[slot] == kind:      # else it has its reply already
         conn.buckets[slot] = _mark(conn, key, hold)
     return HANDLED
+
+
+cdef inline list _operations(RespConnection conn, Direct direct):
+    """Return the one operation of the present command on one key, in a list."""
+    cdef Py_ssize_t count = conn.reader.count, i
+    cdef list operation
+    if count == 2:
+        return direct.bare
+    operation = [direct.operation] * (count - 1)
+    for i in range(2, count):
+        operation[i - 1] = _word(conn, i)
+    return [operation]
+
+
+cdef inline Register _state_at_once(RespConnection conn, Direct direct, bytes key):
+    """Return the state of a key if the command only reads it, and needs no request for that; else None."""
+    return conn.handler.state_at_once(key) if direct.reads and conn.atomic else None
+
+
+cdef object _read_state(RespConnection conn, Direct direct, bytes key, Register state):
+    """Count a read of *state* as a request that has ended, and return its reply."""
+    cdef uint64_t now = conn.handler.timestamp()
+    conn.begin_request()
+    conn.handler.count_read(conn, key, state)
+    conn.settle()
+    conn.time = max(conn.time, now)
+    if direct.plain == PLAIN_GET and not state.collection:
+        return state.value
+    operations = _operations(conn, direct) if direct.form == SINGLE else direct.bare
+    reply = apply(value_in(state, time_to_ms(now)), operations[0])
+    return reply if direct.shape is None else direct.shape(reply, _words(conn), conn.protocol)
 
 
 cdef object _admit_single(RespConnection conn, Direct direct, bytes key):
@@ -219,6 +277,7 @@ cdef bint _continue_batch(RespConnection conn) except -1:
     cdef Direct direct = batch.direct
     cdef Py_ssize_t i
     cdef KeyRequest request
+    cdef Register state
     cdef bytes key
     cdef Hold hold
     while batch.next < len(batch.keys):
@@ -233,6 +292,10 @@ cdef bint _continue_batch(RespConnection conn) except -1:
         if not conn._may_send() or (_may_have_rivals(conn, batch) and _must_wait(conn, key, direct.reads)):
             return False
         batch.next += 1
+        state = _state_at_once(conn, direct, key)
+        if state is not None:
+            _on_batch_reply(conn, batch.slot | <uint64_t>i << INDEX_SHIFT, _read_state(conn, direct, key, state))
+            continue
         operations = [[direct.operation, batch.values[i]]] if direct.form == PAIRS else direct.bare
         request = batch.requests[i] = _request(key, operations, batch.atomic, direct.reads)
         hold = _send(conn, batch.slot | <uint64_t>i << INDEX_SHIFT, request)

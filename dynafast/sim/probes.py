@@ -23,6 +23,7 @@ PROBES = {
     "read-settles": "A read is listed, so that a change which was given up cannot follow it.",
     "change-is-a-read": "A change does nothing to the state that a majority has, and writes nothing.",
     "change-has-effect-after-all": "A change does nothing at its own node, but would change the state of a majority.",
+    "read-needs-no-request": "A node with all seats serves a read from its cache.",
     "expiry-needs-verified-clock": "A leader with an unverified clock refuses to expire a value.",
     "promise-outdated-by-gc": "A GC epoch begins between PREPARE and ACCEPT.",
     "leader-follows-epoch": "A leader adopts the GC epoch that other nodes have.",

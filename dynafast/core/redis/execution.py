@@ -14,7 +14,7 @@ from dynafast._ext.wire.gate import Gate
 from dynafast._ext.wire.resp import ALTERNATIVE, reply_size
 from dynafast.core.redis.limiting import admit_operations, script_operation
 from dynafast.core.redis.operations import joined, operation_of, spread, still_missing
-from dynafast.core.redis.replies import Reply, is_error
+from dynafast.core.redis.replies import Reply, in_shape
 from dynafast.core.redis.reply_budget import FREE_SIZE, ReplyBudget
 from dynafast.core.redis.scripting import Call, announce, run_script, run_with_scripts
 from dynafast.core.redis.session import Job, Session, Watch
@@ -59,7 +59,7 @@ def arguments(row: Command, words: Words) -> Words:
 
 def shaped(session: Session, row: Command, words: Words, reply: Reply) -> Reply:
     """Return a reply with the types of the connection's protocol."""
-    return reply if row.shape is None or is_error(reply) else row.shape(reply, words, session.connection.protocol)
+    return reply if row.shape is None else in_shape(row.shape, reply, words, session.connection.protocol)
 
 
 def job_of(session: Session, row: Command, words: Words) -> Job:

@@ -26,6 +26,11 @@ def is_error(reply: Reply) -> bool:
     return isinstance(reply, str) and reply.startswith("-")
 
 
+def in_shape(shape: Shape, reply: Reply, words: list[bytes], protocol: int) -> Reply:
+    """Return a reply with the types of a protocol. An error stays as it is."""
+    return reply if is_error(reply) else shape(reply, words, protocol)
+
+
 def first_error(replies: list[Reply]) -> str | None:
     """Return the first error among *replies*, if any."""
     return next(filter(is_error, replies), None)

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from dynafast._ext.data.values import CommandError, UnsupportedError, register, shown
 from dynafast._ext.wire.resp import run_directly
-from dynafast.core.redis.replies import Reply, Shape, wrong_arity
+from dynafast.core.redis.replies import Reply, Shape, in_shape, wrong_arity
 
 # Flags are plain integers: they are tested for every command, and `enum.Flag` is slow.
 READ = 1  # reads keys and changes none
@@ -176,6 +176,9 @@ def command[Handler: Callable[..., Any]](
             register(container, row.handler, words if arity > 0 else -words, uses_collections=uses_collections)
         if each or (kind is Kind.KEY and not (internal or shape or flags & (RANDOM | COLLECTIONS))):
             run_directly(container, arity, reads=bool(flags & READ), lww=bool(flags & LWW), each=each)
+        elif kind is Kind.KEY and flags & READ and not (internal or flags & RANDOM):
+            typed = None if shape is None else partial(in_shape, shape)
+            run_directly(container, arity, reads=True, lww=False, only_at_once=True, shape=typed)
         return handler
 
     return add

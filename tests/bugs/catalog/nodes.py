@@ -292,6 +292,7 @@ BUGS = {
     "alone-by-need": Bug("workers-share-the-seats", ("story: the counter has all",)),
     "alone-with-one-seat": Bug("workers-share-the-seats", ("story: the worker is no majority",)),
     "read-alone-unsynced": Bug("single-voter-awaits-its-sync", ("story: the read waits",)),
+    "read-at-once-unsynced": Bug("single-voter-awaits-its-sync", ("linearizable", "story: the read waits")),
     "change-alone-unsynced": Bug("single-voter-awaits-its-sync", ("story: the change waits",)),
     "leaders-race": Bug("one-key-from-three-regions", ("story: is served",)),
     "unsent-change-is-tried": Bug("proposal-that-never-left", ("story: nothing was done",)),
