@@ -226,12 +226,12 @@ def test_keys_stops_at_the_limit_of_a_reply(member):
 
 def test_a_crowded_node_refuses_large_reads_but_keeps_what_a_write_has_removed(member):
     pipe, others = connect(member), [connect(member) for _ in range(4)]
-    pipe.ask(b"RPUSH", b"list", *[b"x"] * 1000)
+    pipe.ask(b"RPUSH", b"list", *[b"x" * 20] * 1000)
     for other in others:
         assert other.connection.reserve(64 * MIB, has_written=False)
     assert ask(pipe, "LRANGE list 0 -1").startswith("OVERLOADED")
-    assert ask(pipe, "LRANGE list 0 1") == [b"x"] * 2
-    assert transaction(pipe, [b"LRANGE list 0 -1".split(), b"DEL list".split()]) == [[b"x"] * 1000, 1]
+    assert ask(pipe, "LRANGE list 0 1") == [b"x" * 20] * 2
+    assert transaction(pipe, [b"LRANGE list 0 -1".split(), b"DEL list".split()]) == [[b"x" * 20] * 1000, 1]
     for other in others:
         other.connection.drop()
     assert pipe.connection.reserve(64 * MIB, has_written=False), "the commands have left nothing counted"
