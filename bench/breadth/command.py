@@ -60,6 +60,7 @@ def groups(keys: int) -> list[Group]:
         Group("string", redis_port.strings(), KVROCKS),
         Group("collection", redis_port.collections(), KVROCKS),
         Group("batch", redis_port.batches(), KVROCKS),
+        Group("limited", redis_port.of_tenants(), KVROCKS, stores.nodes_with_limits),
         Group("keyspace", listing.keyspace(keys), KVROCKS),
         Group("client", client.calls(), REDIS_PY, counts_client=True),
         Group("feed", client.feed(), REDIS_PY, stores.nodes_with_feed, counts_client=True),

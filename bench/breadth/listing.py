@@ -145,10 +145,13 @@ def scans_and_commands(keys: int) -> Operations:
     }
     for size in _sizes(keys):
         operations |= {f"{name} of {size:,}": filler.before(size, Call(call)) for name, call in calls.items()}
+    copy_out = [sys.executable, "-c", COPY_OUT, "PORT"]
     on_all_keys = {
         f"dynafast scan of {keys:,}": _shell("scan", [*REDIS_CLI, "--scan"]),
         f"dynafast count of {keys:,}": _shell("count", [*REDIS_CLI, "--scan"]),
-        f"dynafast export of {keys:,} as JSON Lines": _shell("export FILE", [sys.executable, "-c", COPY_OUT, "PORT"]),
+        f"dynafast export of {keys:,} as JSON Lines": _shell("export FILE", copy_out),
+        f"dynafast export of {keys:,}": _shell("export FILE", copy_out, suffix=".export"),
+        f"dynafast usage of {keys:,}": _shell("usage", [*REDIS_CLI, "--scan"]),
     }
     operations |= {name: filler.before(keys, set_up) for name, set_up in on_all_keys.items()}
     rows = keys // 10
@@ -156,4 +159,6 @@ def scans_and_commands(keys: int) -> Operations:
     for label, suffix in {"CSV": ".csv", "JSONL": ".jsonl"}.items():
         name = f"dynafast import of {rows:,} rows of {label}"
         operations[name] = _shell("import FILE --key id", copy_in, suffix=suffix, rows=rows)
+    dry_run = _shell("import FILE --key id --dry-run", copy_in, rows=rows)
+    operations[f"dynafast import --dry-run of {rows:,} rows of JSONL"] = dry_run
     return operations

@@ -178,6 +178,17 @@ def strings() -> Operations:
     return operations
 
 
+def of_tenants() -> Operations:
+    """Return a command of each kind that a limit admits in its own way."""
+    return {
+        "GET": Commands("GET KEY", "SET KEY VALUE"),
+        "SET": Commands("SET KEY VALUE"),
+        "HGET": Commands("HGET KEY MEMBER", "HSET KEY FIELDS", members=10),
+        "HSET": Commands("HSET KEY MEMBER VALUE", "HSET KEY FIELDS", members=10),
+        "MGET, 100 keys": Commands("MGET KEYS", "MSET PAIRS", members=100, keys=CONNECTIONS),
+    }
+
+
 def collections() -> Operations:
     rows = [
         ("HGET", "HGET KEY MEMBER", "HSET KEY FIELDS"),

@@ -9,6 +9,7 @@ from bench import dynamodb
 from bench.peers import servers
 from dynafast.config import ClusterConfig
 from dynafast.protocol.address import parse_address
+from dynafast.protocol.limits import LIMIT_RATE_MAX
 from dynafast.testing import Cluster
 
 DYNAFAST = (sys.executable, "-m", "dynafast")
@@ -40,6 +41,14 @@ def nodes(stack: ExitStack, count: int, *options: str) -> Store:
 
 def nodes_with_feed(stack: ExitStack, count: int) -> Store:
     return nodes(stack, count, "--feed", "1h")
+
+
+def nodes_with_limits(stack: ExitStack, count: int) -> Store:
+    """Start a cluster in which the first part of each key names a tenant, whose limit is too high to refuse it."""
+    store = nodes(stack, count)
+    with store.cluster.client() as client:
+        client.set_limit("*:", reads=LIMIT_RATE_MAX, writes=LIMIT_RATE_MAX)
+    return store
 
 
 def gateway(stack: ExitStack, count: int) -> Store:

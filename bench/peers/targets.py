@@ -13,11 +13,12 @@ Sample = Mapping[str, float | None]
 Samples = Mapping[str, Mapping[str, Sequence[Sample]]]
 
 # Keys -> measure -> the least ratio to Kvrocks of the requests per CPU second.
-AGAINST_KVROCKS = {systems.KEYS: dict(zip(systems.COUNTERS, (2.0, 1.5, 2.5, 1.5, 2.0), strict=True))}
+AGAINST_KVROCKS = {systems.KEYS: dict(zip(systems.COUNTERS, (2.0, 2.0, 2.5, 2.0, 2.0), strict=True))}
 AGAINST_KVROCKS_LAX = {
     100_000: dict(zip(systems.STRINGS, (1.1, 1.2, 1.5, 2.5), strict=True)),
     3_000_000: dict(zip(systems.STRINGS, (0.8, 1.2, 0.8, 1.0), strict=True)),
 }
+HASHES_AGAINST_KVROCKS = {systems.hash_keys(systems.KEYS): {"HGET": 1.7}}
 LARGE, HUGE = 3_000_000, 30_000_000
 
 
@@ -97,7 +98,8 @@ def ratios(keys: int, sizes: Sequence[int]) -> Iterator[Ratio]:
     for plain in ("SET", "GET"):
         field, string = (Side(label, measure, "server_us") for measure in (f"H{plain}", plain))
         yield Ratio(f"{label}: H{plain}, CPU time, against its own {plain}", field, string, 2.0, at_least=False)
-        yield _against(systems.ONE, systems.KVROCKS, hashes, f"H{plain}", "per_cpu_s")
+        target = HASHES_AGAINST_KVROCKS.get(hashes, {}).get(f"H{plain}")
+        yield _against(systems.ONE, systems.KVROCKS, hashes, f"H{plain}", "per_cpu_s", target)
     lax = systems.ONE_LAX, systems.KVROCKS_LAX, systems.VALKEY_LAX
     for size in sizes:
         yield from _singles(lax, size, systems.STRINGS, AGAINST_KVROCKS_LAX.get(size, {}))
