@@ -34,6 +34,8 @@ class RedialPolicy:
 
     def due(self, wanted: Mapping[bytes, str], now_ns: int) -> list[tuple[bytes, str]]:
         """Return the peers of *wanted* (node id → address) to dial now. Call `connected` or `failed` for each."""
+        if not wanted:
+            return []
         due = [
             (peer, address)
             for peer, address in wanted.items()

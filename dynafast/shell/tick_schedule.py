@@ -46,6 +46,7 @@ class TickSchedule:
         self._requests = node.coordinator
         self._agenda = node.runner.agenda
         self._admission = node.runner.admission
+        self._computations = node.computations
         self._store = node.cluster.store
         self._replica = node.cluster.replica
         self._due_ns = 0
@@ -105,9 +106,7 @@ class TickSchedule:
         return self._admission.waiting > 0 or not node.serves or self._requests.draining or node.awaits_redis_clients
 
     def _has_news(self) -> bool:
-        return (
-            self._requests.begun != self._begun or self._counters() != self._seen or self._node.computations.waiting > 0
-        )
+        return self._requests.begun != self._begun or self._counters() != self._seen or self._computations.waiting > 0
 
     def _counters(self) -> tuple[int, ...]:
         in_flight = self._requests.busy - self._agenda.routine_in_flight

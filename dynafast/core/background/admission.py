@@ -68,7 +68,8 @@ class _Credit:
     left_ns: float = CREDIT_MAX_NS
 
     def add(self, ns: float) -> None:
-        self.left_ns = max(min(self.left_ns + ns, self.most_ns), -PAUSE_MAX_NS * self.share)
+        left_ns = self.left_ns + ns
+        self.left_ns = self.most_ns if left_ns >= self.most_ns else max(left_ns, -PAUSE_MAX_NS * self.share)
 
 
 @dataclass(slots=True)
@@ -112,6 +113,7 @@ class Admission:
         self._garbage = _Lane(GUARANTEED, GARBAGE_CREDIT_MAX_NS)
         self._lanes = deque([self._awaited, self._bulk, self._garbage])  # the first has the next turn
         self._common = _Credit(min(self._limit, GUARANTEED))
+        self._credits = (self._common, *self._lanes)
         self._credited_ns, self._credited_writes = now_ns, 0  # up to where the credits have grown
         self._written_ns = now_ns  # when they last grew for a write
         self._armed_cpu_ns: int | None = None  # the CPU time at which `_slice` began to wait for the shell's call
@@ -262,7 +264,7 @@ class Admission:
             self._garbage.left_ns += WRITE_NS * (writes - self._credited_writes)
             self._written_ns = now_ns
         is_probing = self._controller.is_probing
-        for credit in (self._common, *self._lanes):
+        for credit in self._credits:
             credit.add(passed_ns * (min(credit.share, TRICKLE) if is_probing else credit.share))
         self._credited_ns, self._credited_writes = now_ns, writes
 

@@ -32,13 +32,15 @@ class Agenda:
 
     def tick_all_by(self, deadline_ns: int) -> None:
         """Have all tasks tick at *deadline_ns* at the latest. This is for code that is not a task itself."""
-        self.all_ns = min(self.all_ns, deadline_ns)
-        self.next_ns = min(self.next_ns, deadline_ns)
+        if deadline_ns < self.all_ns:
+            self.all_ns = deadline_ns
+            self.next_ns = min(self.next_ns, deadline_ns)
 
     def tick_by(self, task: Hashable, deadline_ns: int) -> None:
         """Have one task tick at *deadline_ns* at the latest."""
-        self._deadlines[task] = min(self._deadlines.get(task, NEVER_NS), deadline_ns)
-        self.next_ns = min(self.next_ns, deadline_ns)
+        if deadline_ns < self._deadlines.get(task, NEVER_NS):
+            self._deadlines[task] = deadline_ns
+            self.next_ns = min(self.next_ns, deadline_ns)
 
     def take_due(self, now_ns: int) -> set[Hashable]:
         """Return the tasks whose deadlines have come, and forget those deadlines."""

@@ -150,6 +150,8 @@ class Conversations:
 
     def tick(self) -> None:
         """Continue the conversations that have slept long enough."""
+        if not self._sleeping:
+            return
         sleeping, self._sleeping = self._sleeping, []
         for until_ns, piece in sleeping:
             if until_ns <= self._runner.now_ns:

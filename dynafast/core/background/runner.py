@@ -8,7 +8,7 @@ may not touch sockets, clocks or files. A `BackgroundTask` works at the node's t
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import cast
+from typing import Protocol, cast
 
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.request.prefetch import Prefetch
@@ -40,6 +40,10 @@ def _ignore(*_given: object) -> None:
     pass
 
 
+class _ComponentLookup(Protocol):
+    def __call__[T: Component](self, kind: type[T], /) -> T: ...
+
+
 class BackgroundRunner:
     """Owns the components of one node, passes events to them, and offers what they share.
 
@@ -55,6 +59,7 @@ class BackgroundRunner:
         stopwatch, starved_ns, background_limit: see `Admission`.
 
     Attributes:
+        component: returns the component of a kind.
         admission: decides when background work may start.
         progress: what moves on the connections with peers.
         streamed: the bytes that streams have sent and received.
@@ -93,14 +98,22 @@ class BackgroundRunner:
         self.streamed = Meter()
         self.computations = Computations()
         self._components: dict[type[Component], Component] = {}
+        # Each heartbeat looks up a dozen components, so this is no method in Python.
+        self.component = cast(_ComponentLookup, self._components.__getitem__)
+        self._link_followers: list[Component] = []
+        self._change_followers: list[Component] = []
         self._ticks: dict[object, Tick] = {self.admission: self.admission.tick, self.progress: self.progress.tick}
         self._urgent: dict[object, None] = {self.admission: None}
-        self._handlers: dict[Op, Handler] = {}
+        self._handlers: dict[int, Handler] = {}
 
     def start(self, kinds: Sequence[type[Component]]) -> None:
         """Create one component of each kind. The tasks among them get their ticks in the order of *kinds*."""
         for kind in kinds:
             component = self._components[kind] = kind(self._cluster, self)
+            if kind.linked is not Component.linked:
+                self._link_followers.append(component)
+            if kind.changed is not Component.changed:
+                self._change_followers.append(component)
             if isinstance(component, BackgroundTask):
                 self._ticks[component] = component.tick
                 if component.urgent:
@@ -135,10 +148,6 @@ class BackgroundRunner:
             refusal = self._cluster.refusal(error) if isinstance(error, StoreError) else error
             connection.fail(id, refusal.code, str(refusal), refusal.details)
 
-    def component[T: Component](self, kind: type[T]) -> T:
-        """Return the component of that kind."""
-        return cast(T, self._components[kind])
-
     # ---- events, for all components
 
     def tick(self, now_ns: int) -> None:
@@ -149,7 +158,7 @@ class BackgroundRunner:
     def tick_lightly(self, now_ns: int) -> None:
         """Do so only for the tasks that are `BackgroundTask.urgent`, or whose deadlines have come."""
         due = self.agenda.take_due(now_ns)
-        tasks = [task for task in self._ticks if task in due or task in self._urgent] if due else self._urgent
+        tasks = filter(due.union(self._urgent).__contains__, self._ticks) if due else self._urgent
         self._run(map(self._ticks.__getitem__, tasks), now_ns)
 
     def _run(self, ticks: Iterable[Tick], now_ns: int) -> None:
@@ -166,19 +175,19 @@ class BackgroundRunner:
 
     def linked(self, peer: Peer) -> None:
         """A connection to *peer* can take requests now."""
-        for component in self._components.values():
+        for component in self._link_followers:
             component.linked(peer)
 
     def partitions_changed(self, partitions: set[int]) -> None:
         """The targets or the owners of these partitions have changed."""
         self.agenda.note_event()
-        for component in self._components.values():
+        for component in self._change_followers:
             component.changed(partitions)
 
-    def handler_of(self, op: Op) -> Handler:
+    def handler_of(self, op: int) -> Handler:
         """Return the handler of a request. Raises RefusedError if no component has one."""
         if op not in self._handlers:
-            raise RefusedError(f"this node has no handler for {op.name}", code="unknown-op")
+            raise RefusedError(f"this node has no handler for {Op(op).name}", code="unknown-op")
         return self._handlers[op]
 
     def metrics(self) -> dict[str, object]:
@@ -344,7 +353,7 @@ class BackgroundTask(Component, ABC):
 
     def is_time(self, deadline_ns: int) -> bool:
         """Return whether *deadline_ns* has come. If it has not, state it as a deadline."""
-        if self.runner.now_ns >= deadline_ns:
+        if self.runner.requests.now_ns >= deadline_ns:
             return True
         self.tick_by(deadline_ns)
         return False

@@ -14,10 +14,12 @@ from dynafast.protocol.limits import NEWEST_FORMAT, REVISION
 # What the field `stage` of a HELLO to a client calls the current data format.
 FORMAT_STAGE = 7
 
+_OPS = tuple(op.value for op in Op)
+
 
 def own_release() -> dict[str, object]:
     """Return the fields of a HELLO that describe this release. Nodes of 0.6.0 require ``ops``."""
-    return {"revision": REVISION, "formats": NEWEST_FORMAT, "ops": [op.value for op in Op]}
+    return {"revision": REVISION, "formats": NEWEST_FORMAT, "ops": list(_OPS)}
 
 
 def is_current(hello: Mapping[Any, Any]) -> bool:

@@ -300,7 +300,7 @@ class Membership:
 
     def members(self) -> list[Entry]:
         """Return the entries of members, sorted by id, so that every node has the same order."""
-        return [self.entries[id] for id in sorted(self.entries) if self.entries[id].member]
+        return [entry for id in sorted(self.entries) if (entry := self.entries[id]).status not in GONE]
 
     def removals(self) -> list[bytes]:
         """Return the ids of all removed nodes that this node has heard of. GIVE, REMIND and CLAIM carry them."""

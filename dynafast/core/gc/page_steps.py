@@ -48,7 +48,7 @@ class PageSteps(Component):
 
     def page_keys(self, *ops: Op) -> int:
         """Return how many keys a page should have to take these steps, judging by what they cost at this node."""
-        return min(self._sizers[op].size for op in ops)
+        return min([self._sizers[op].size for op in ops])
 
     def ask[R](self, requests: Mapping[Peer, PageStep[R]], done: Callable[[Responses[R]], None]) -> None:
         """Have some replicas take a step, each with its own request. They respond after an fsync."""

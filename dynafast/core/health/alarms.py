@@ -37,6 +37,7 @@ from dynafast.storage.interface import Batch
 
 TRY_NS = 1_000_000_000
 STALL_NS = 5_000_000_000  # shorter write stalls are not reported
+FLOW_NS = 200_000_000  # between two looks at writes that are not stalled
 UNREACHED_NS = 5_000_000_000  # by then the members have usually called a new node
 REMEMBER_NS = 3_600_000_000_000  # an old copy is reported this long after it was refused last
 STRANGER_NS = 60_000_000_000  # another cluster is reported this long after its last call
@@ -80,25 +81,39 @@ class Alarms(BackgroundTask):
 
     def sentences(self) -> list[str]:
         """Return the alarms, a sentence each."""
-        entries, since_ns = self.cluster.membership.entries, self.runner.now_ns - REMEMBER_NS
-        copies = sorted(
-            entries[id].name for id, seen_ns in self._copies.items() if seen_ns > since_ns and entries[id].member
-        )
         told = [FULL] if self._full else []
-        told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
-        told += [STALLED] * self._stalled + self._of_store + self.disk
-        told += [unreached_text(self.cluster)] if self._unreached else []
+        if self._refusal:
+            told.append(UNWRITABLE.format(self._refusal))
+        if self._stalled:
+            told.append(STALLED)
+        told += self._of_store
+        told += self.disk
+        if self._unreached:
+            told.append(unreached_text(self.cluster))
         requests = self.runner.requests
         if requests.unvouched is not None and not (requests.starting or self.cluster.clock.ahead):
             told.append(requests.unvouched)
-        told += self.runner.component(Timekeeper).warnings() + self.runner.component(Certificate).warnings()
-        told += self.runner.component(Revocations).warnings + self.runner.component(OptionComparison).warnings()
+        component = self.runner.component
+        told += component(Timekeeper).warnings()
+        told += component(Certificate).warnings()
+        told += component(Revocations).warnings
+        told += component(OptionComparison).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
-        told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]
-        told += [problem for peer, problem in self._incompatible.items() if entries[peer.id].member]
-        told += self.neighbours + self._overload.warnings()
-        return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
+        if self._copies or self._incompatible:
+            told += self._about_refused_members()
+        told += self.neighbours
+        told += self._overload.warnings()
+        return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]] if told else told
+
+    def _about_refused_members(self) -> list[str]:
+        entries = self.cluster.membership.entries
+        since_ns = self.runner.now_ns - REMEMBER_NS
+        copies = sorted(
+            entries[id].name for id, seen_ns in self._copies.items() if seen_ns > since_ns and entries[id].member
+        )
+        told = [f"refused {name}, which was started on a copy of its data directory" for name in copies]
+        return told + [problem for peer, problem in self._incompatible.items() if entries[peer.id].member]
 
     def metrics(self) -> dict[str, object]:
         """See `Component`."""
@@ -154,7 +169,13 @@ class Alarms(BackgroundTask):
         for warning in self._of_store:
             if warning not in known:
                 self.runner.trace("store.at-risk", problem=warning)
-        if self._flowed_ns is None or store.full or refusal or not store.pauses:
+        # Asking RocksDB is slow. So a recent sight of flowing writes is enough, while a stall is watched at every tick.
+        if (
+            self._flowed_ns is None
+            or store.full
+            or refusal
+            or (now_ns - self._flowed_ns >= FLOW_NS and not store.pauses)
+        ):
             self._flowed_ns = now_ns
         self._stalled = now_ns - self._flowed_ns > STALL_NS
         if store.full != self._full:

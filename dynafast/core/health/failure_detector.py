@@ -123,7 +123,8 @@ class FailureDetector(BackgroundTask):
         self.runner.agenda.tick_all_by(self._round_ns)
         if self._queue and self._queue[0].look_ns <= now_ns:
             self._look(now_ns)
-        self._judge_isolation(now_ns, is_news=not self.cluster.is_isolated)
+        if self._cut_off or self.cluster.is_isolated:
+            self._judge_isolation(now_ns, is_news=not self.cluster.is_isolated)
         if self._queue and now_ns < self._alert_until_ns:
             self.tick_by(self._queue[0].look_ns)
         elif not self._has_rounds():

@@ -32,8 +32,16 @@ class _RoundTrips:
     best_ns: int
     recent_ns: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))
     busy_ns: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))  # the peer's, around each of those
+    worst_ns: int = 0  # of the recent ones
     busy_total_ns: int = 0
     kept_until_ns: int = 0  # even without a connection
+
+    def add(self, took_ns: int) -> None:
+        """Append a recent time."""
+        drops_worst = len(self.recent_ns) == WINDOW and self.recent_ns[0] == self.worst_ns
+        self.recent_ns.append(took_ns)
+        if drops_worst or took_ns > self.worst_ns:
+            self.worst_ns = max(self.recent_ns)
 
     def unexplained_ns(self) -> list[int]:
         """Return the recent times, without those for which the peer was busy for most of the delay."""
@@ -58,7 +66,7 @@ class Outliers:
         if trips is None:
             trips = self._trips[peer] = _RoundTrips(took_ns, busy_total_ns=busy_total_ns)
         trips.best_ns = min(took_ns, trips.best_ns + (took_ns - trips.best_ns) // BEST_DECAY)
-        trips.recent_ns.append(took_ns)
+        trips.add(took_ns)
         busy_ns, trips.busy_total_ns = max(0, busy_total_ns - trips.busy_total_ns), busy_total_ns
         if trips.busy_ns:  # a response cannot report the work that has held it up after it was written
             trips.busy_ns[-1] += busy_ns
@@ -74,7 +82,7 @@ class Outliers:
     def was_late(self, peer: bytes) -> bool:
         """Whether a peer has lately responded late. More frequent heartbeats then show sooner whether it is slow."""
         trips = self._trips.get(peer)
-        return trips is not None and max(trips.recent_ns) > trips.best_ns + LATE_MIN_NS
+        return trips is not None and trips.worst_ns > trips.best_ns + LATE_MIN_NS
 
     def judge(self, connected: Iterable[Entry], now_ns: int) -> None:
         """Compare the *connected* peers on other hosts with each other, and forget the peers that are gone."""
@@ -94,7 +102,8 @@ class Outliers:
             return sorted(delays_ns)[-count] if len(delays_ns) >= count else 0
 
         self.slow = {id: until_ns for id, until_ns in self.slow.items() if now_ns < until_ns}
-        late = [peer for peer in peers if delay_ns(peer, trips[peer.id].recent_ns, LATE_COUNT) > LATE_MIN_NS]
+        late = [peer for peer in peers if trips[peer.id].worst_ns - best_ns[peer.zone] > LATE_MIN_NS]
+        late = [peer for peer in late if delay_ns(peer, trips[peer.id].recent_ns, LATE_COUNT) > LATE_MIN_NS]
         if not late:
             return
         # When all peers become slow, one is the first to reach the count. So half the count is enough for the others.

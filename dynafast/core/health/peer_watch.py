@@ -6,7 +6,7 @@ are prompt again, that was a stall, and the patience is what it was before. So a
 """
 
 from collections import deque
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from dynafast._ext.request.view import Peer
 from dynafast.protocol.limits import SUSPICION_MAX_MS
@@ -17,7 +17,8 @@ RECENT_COUNT = 3  # heartbeats
 PROMPT_NS = 100_000_000  # beyond the usual time
 
 
-class _Average(NamedTuple):
+@dataclass(slots=True)
+class _Average:
     """The times that a peer took to respond, averaged as in TCP."""
 
     mean_ns: int = 0
@@ -62,12 +63,12 @@ class PeerWatch:
 
     def distance_ns(self) -> int:
         """Return how long a round trip takes if nothing holds it up; 0 if no heartbeat has returned yet."""
-        return min(self._recent_ns, default=0)
+        return min(self._recent_ns) if self._recent_ns else 0
 
     def patience_ns(self) -> int:
         """Return how long the peer may be silent before it is suspected."""
-        mean_ns, spread_ns = self._average
-        return min(PATIENCE_MAX_NS, max(PATIENCE_MIN_NS, 2 * mean_ns + 8 * spread_ns))
+        wanted_ns = 2 * self._average.mean_ns + 8 * self._average.spread_ns
+        return PATIENCE_MIN_NS if wanted_ns < PATIENCE_MIN_NS else min(PATIENCE_MAX_NS, wanted_ns)
 
     def silence_ns(self, now_ns: int) -> int:
         """Return for how long the peer has been silent while it owes a response; 0 if it owes none."""

@@ -47,6 +47,7 @@ CONFIRM_NS = 500 * MS  # which were requested at least this much later
 SAVE_NS = 60_000 * MS  # an idle node saves its time this often
 WARN_MS = 2_000  # a system clock that is further off is reported
 PATIENCE_NS = 10_000 * MS  # so is a time that stays unverified for longer
+GAP_NS = MAX_OFFSET_MS * MS  # without a vote, which only a suspend explains
 TIME_MAX_MS = 1 << 47  # timestamps stay below 2**63
 
 _UNITS = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000), ("seconds", 1_000))
@@ -65,7 +66,7 @@ _UNVOUCHED = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _ClockReport:
     """The clocks of a peer, as offsets from this node's monotonic clock."""
 
@@ -76,7 +77,7 @@ class _ClockReport:
     vouched: bool
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Majority:
     """The result of a vote."""
 
@@ -197,8 +198,8 @@ class Timekeeper(BackgroundTask):
 
     def _check_gap(self) -> None:
         """After a long suspend the time must be verified again: hypervisors can make the monotonic clock jump."""
-        now_ns = self.runner.now_ns
-        if self._counted_ns and now_ns - self._counted_ns > MAX_OFFSET_MS * MS:
+        now_ns = self.runner.requests.now_ns
+        if self._counted_ns and now_ns - self._counted_ns > GAP_NS:
             self._counted_ns = self._started_ns = now_ns
             self._was_verified |= self._clock.verified
             self._clock.verified = self._clock.alone

@@ -43,6 +43,8 @@ class Blockers:
             if now_ns < self._next_ns:
                 return
             self._next_ns = now_ns + LOOK_NS
+            if not (transfers or self._unlinked_ns or self._found):
+                return
             self._down = self._find_down(now_ns, self._cluster.view.peers if transfers else ())
             self._unseen, self._found = list(transfers) if self._down else [], []
         for _ in range(min(len(self._unseen), GROUPS_PER_TICK * self._cluster.group_size)):

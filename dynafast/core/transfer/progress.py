@@ -10,6 +10,11 @@ class TransferProgress:
         self._bytes = Meter()
         self._partitions = Meter()
 
+    @property
+    def has_begun(self) -> bool:
+        """Whether anything has arrived."""
+        return bool(self._bytes.total or self._partitions.total)
+
     def add(self, size: int, partitions: float, now_ns: int) -> None:
         """Note that *size* bytes have arrived, which covered this many *partitions*, usually a fraction of one."""
         self._bytes.add(size, now_ns)

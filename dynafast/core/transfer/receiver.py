@@ -122,7 +122,8 @@ class TransferReceiver(BackgroundTask):
                 self._start(partition)
         self._note_pause()
         if not self._transfers:
-            self._copying.progress = TransferProgress()
+            if self._copying.progress.has_begun:
+                self._copying.progress = TransferProgress()
             return
         if self._scheduler.is_in_pass:
             self.tick_by(self._next_ns)

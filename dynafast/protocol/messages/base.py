@@ -2,8 +2,8 @@
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from functools import cache
+from types import NoneType
 from typing import Annotated, Any, ClassVar, Protocol, Self, TypeGuard, TypeVar, cast, get_args
 
 import msgspec
@@ -29,19 +29,28 @@ LogPosition = Annotated[bytes, Meta(min_length=len(LOG_START), max_length=len(LO
 # A map that nodes only send or pass on, or that has a parser of its own.
 Map = dict[Any, object]
 
+_BUILTIN = (bytes,)
+
 
 def encode(message: object) -> Any:
     """Return a message as the lists and maps that the codec takes."""
-    return msgspec.to_builtins(message, builtin_types=(bytes,))
+    return msgspec.to_builtins(message, builtin_types=_BUILTIN)
 
 
 def decode[T](item: object, kind: type[T], what: str) -> T:
     """Return an *item* from the codec as the type *kind*. Raises PeerProtocolError, which calls it *what*."""
-    # The second attempt is slower, but takes keys of any type, and its error names the field.
-    with suppress(msgspec.ValidationError):
-        return cast(T, msgspec.convert([item], _wrapper(cast(Any, kind)), builtin_types=(bytes,)).item)
+    any_kind: Any = kind
     try:
-        return msgspec.convert(_with_text_keys(item), kind, builtin_types=(bytes,))
+        decoded: T = msgspec.convert([item], _wrapper(any_kind), builtin_types=_BUILTIN).item
+    except msgspec.ValidationError:
+        return _decode_slowly(item, kind, what)
+    return decoded
+
+
+def _decode_slowly[T](item: object, kind: type[T], what: str) -> T:
+    """Do as `decode`, but take keys of any type, and name the field in the error."""
+    try:
+        return msgspec.convert(_with_text_keys(item), kind, builtin_types=_BUILTIN)
     except msgspec.ValidationError as error:
         problem = str(error).replace("`object", "`map")
         for index, name in enumerate(getattr(kind, "__match_args__", ())):
@@ -120,7 +129,7 @@ class Request[R](Struct, array_like=True, forbid_unknown_fields=True):
 
     def decode_response(self, result: object) -> R:
         """Return the response in a peer's *result*. One of type None is not read. Raises PeerProtocolError."""
-        if self.response_type is type(None):
+        if self.response_type is NoneType:
             return cast(R, None)
         read = decode_leniently if self.is_lenient else decode
         response: R = read(result, self.response_type, "response")

@@ -39,10 +39,13 @@ def check_zones(cluster: ClusterState) -> None:
         hosts = Counter(zones.values())
         if len(hosts) < 2:
             continue
+        passed: set[frozenset[bytes]] = set()
         for partition in range(cluster.facts.partitions):
-            owners = {id for id in cluster.seats.holders(partition) if id in staying}
-            is_at_rest = owners == staying.keys() & cluster.targets(partition)
-            if is_at_rest and (problem := _excess(Counter(zones[staying[id].host] for id in owners), hosts)):
+            owners = frozenset(staying.keys() & cluster.seats.holders(partition))
+            if owners in passed or owners != staying.keys() & cluster.targets(partition):
+                continue
+            passed.add(owners)
+            if problem := _excess(Counter(zones[staying[id].host] for id in owners), hosts):
                 raise ViolationError("zone-margin", f"{cluster.own.name} sees partition {partition} with {problem}")
 
 
