@@ -12,13 +12,14 @@ The last two kinds come with each injected bug. Add a probe where such a place i
 applies.
 """
 
+import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cache, partial
 from inspect import getattr_static, isbuiltin, isfunction
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 
 from dynafast._ext.probes import watch
 from dynafast.errors import ConfigError
@@ -26,6 +27,8 @@ from dynafast.sim.bugs.patches import Function, Patch, applied
 from dynafast.sim.features import FEATURES, pairs_of
 from dynafast.sim.probes import PROBES
 from dynafast.sim.registry import HAS_COMPILED_BUGS, bugs
+
+TOOL_ID = 4  # for `sys.monitoring`. Debuggers, coverage tools and profilers have lower ones.
 
 
 @cache
@@ -52,6 +55,33 @@ def _replaces_product_function(patch: Patch) -> bool:
     return not module.startswith("dynafast.sim.") and (isfunction(replaced) or isbuiltin(replaced))
 
 
+@contextmanager
+def _monitoring(seen: set[str], methods: dict[CodeType, list[str]], *, once: bool) -> Iterator[None]:
+    """Add to *seen* the names of each of the *methods* that is called during a ``with`` block.
+
+    This patches no class. CPython stops optimising a class that has changed a thousand times, as in a long search.
+    """
+    monitoring = sys.monitoring
+    # Hashing a code object would take longer than most of the methods do.
+    names = {id(code): of_code for code, of_code in methods.items()}
+
+    def started(code: CodeType, _offset: int) -> object:
+        seen.update(names[id(code)])
+        return monitoring.DISABLE if once else None
+
+    monitoring.use_tool_id(TOOL_ID, "dynafast sim")
+    try:
+        monitoring.register_callback(TOOL_ID, monitoring.events.PY_START, started)
+        for code in methods:
+            monitoring.set_local_events(TOOL_ID, code, monitoring.events.PY_START)
+        yield
+    finally:
+        for code in methods:
+            monitoring.set_local_events(TOOL_ID, code, monitoring.events.NO_EVENTS)
+        monitoring.register_callback(TOOL_ID, monitoring.events.PY_START, None)
+        monitoring.free_tool_id(TOOL_ID)
+
+
 def _observed(seen: set[str], owner: object, name: str, function: Function, *, once: bool) -> Function:
     names = _functions()[owner, name]
 
@@ -71,8 +101,14 @@ def watching(seen: set[str], *, once: bool = False) -> Iterator[None]:
     With *once*, a function is watched only until its first call. That is faster, but *seen* must not be cleared.
     """
     with ExitStack() as stack:
-        for owner, name in _functions():
-            stack.enter_context(applied(Patch(owner, name, partial(_observed, seen, owner, name, once=once))))
+        methods: dict[CodeType, list[str]] = {}
+        for (owner, name), names in _functions().items():
+            if isinstance(owner, type) and isfunction(method := vars(owner).get(name)):
+                methods.setdefault(method.__code__, []).extend(names)
+            else:
+                # A bug may replace a function for only one of the modules that import it.
+                stack.enter_context(applied(Patch(owner, name, partial(_observed, seen, owner, name, once=once))))
+        stack.enter_context(_monitoring(seen, methods, once=once))
         watch(seen)
         stack.callback(watch, None)
         yield

@@ -2,11 +2,13 @@
 
 import re
 from itertools import islice
+from unittest.mock import MagicMock
 
 import pytest
 from click.testing import CliRunner
 
 from dynafast.cli.sim import sim
+from dynafast.core.health.doubt import Doubt
 from dynafast.sim import coverage
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.clocks import ClockWatch
@@ -34,6 +36,24 @@ def test_a_run_reports_each_kind_of_rule_that_it_reaches_and_no_other():
     assert {"key-is-busy", "ack-before-w", "give-to-unaware"} <= hot  # a probe, a compiled bug and a function
     assert "ack-before-w" in quiet
     assert quiet.isdisjoint({"key-is-busy", "discard-early"})
+
+
+@pytest.mark.parametrize("once", [True, False])
+def test_each_watch_sees_a_method_and_leaves_its_class_alone(once):
+    method = Doubt.is_settled
+    names = {
+        name for name, bug in bugs().items() for one in bug.patches if (one.owner, one.name) == (Doubt, "is_settled")
+    }
+    assert names
+    for _ in range(2):
+        seen = set()
+        with coverage.watching(seen, once=once):
+            assert Doubt.is_settled is method
+            method(MagicMock())
+            assert seen == names
+            seen.clear()
+            method(MagicMock())
+        assert seen == (set() if once else names)
 
 
 def test_the_check_names_what_no_run_has_reached(tmp_path):
