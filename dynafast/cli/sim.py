@@ -1,6 +1,8 @@
 """``dynafast sim``: runs the simulator, which drives a whole cluster through faults that are drawn from a seed."""
 
+import atexit
 import contextlib
+import gc
 import os
 import secrets
 import subprocess
@@ -173,6 +175,8 @@ def sim(
 
     Injected bugs need a checkout of the source. The first run with a compiled one builds a copy that has them.
     """
+    # This spares the exit a visit to every module of the simulator, and to the last run.
+    atexit.register(gc.freeze)
     broken = frozenset(broken_rules)
     workloads = [name for name, is_on in flags.items() if is_on]
     if "dynamodb" in workloads and not HAS_GATEWAY:

@@ -4,13 +4,18 @@ import faulthandler
 import multiprocessing
 import os
 import signal
+import sys
+import sysconfig
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
+from contextlib import contextmanager
 
 from dynafast.errors import WorkerFailedError
+
+HUGE_PAGES = {"PYTHONMALLOC": "mimalloc", "MIMALLOC_ALLOW_LARGE_OS_PAGES": "1"}
 
 
 def in_parallel[Seeds: (int, range), Result](
@@ -37,7 +42,8 @@ def in_parallel[Seeds: (int, range), Result](
 
     try:
         for seeds in work:
-            running.append((seeds, pool.submit(run, seeds)))
+            with _huge_pages():
+                running.append((seeds, pool.submit(run, seeds)))
             if len(running) > jobs * ahead:
                 yield oldest()
         while running:
@@ -50,6 +56,23 @@ def in_parallel[Seeds: (int, range), Result](
         ) from None
     finally:
         pool.shutdown(cancel_futures=True)
+
+
+@contextmanager
+def _huge_pages() -> Iterator[None]:
+    """Have the processes that start in a ``with`` block keep their objects in huge pages, where Python can do that.
+
+    Each event of a run touches little of many objects. So it often misses the TLB, which is slow in a virtual machine.
+    An allocator that the environment names is left alone.
+    """
+    is_possible = sys.platform == "linux" and sysconfig.get_config_var("WITH_MIMALLOC")
+    added = HUGE_PAGES if is_possible and HUGE_PAGES.keys().isdisjoint(os.environ) else {}
+    os.environ.update(added)
+    try:
+        yield
+    finally:
+        for name in added:
+            del os.environ[name]
 
 
 def _named(seeds: int | range) -> str:

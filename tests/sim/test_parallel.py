@@ -2,12 +2,14 @@
 
 import os
 import signal
+import sys
+import sysconfig
 from pathlib import Path
 
 import pytest
 
 from dynafast.errors import WorkerFailedError
-from dynafast.sim.parallel import in_parallel
+from dynafast.sim.parallel import HUGE_PAGES, in_parallel
 
 
 @pytest.fixture(autouse=True)
@@ -20,6 +22,21 @@ def dies_at_7(seed):
     if seed == 7:
         os.kill(os.getpid(), signal.SIGKILL)
     return seed
+
+
+def allocator(_seed):
+    return os.environ.get("PYTHONMALLOC")
+
+
+@pytest.mark.skipif(sys.platform != "linux" or not sysconfig.get_config_var("WITH_MIMALLOC"), reason="needs mimalloc")
+@pytest.mark.parametrize(("named", "used"), [(None, "mimalloc"), ("malloc", "malloc")])
+def test_only_the_workers_get_huge_pages_and_a_named_allocator_stays(monkeypatch, named, used):
+    for name in HUGE_PAGES:
+        monkeypatch.delenv(name, raising=False)
+    if named:
+        monkeypatch.setenv("PYTHONMALLOC", named)
+    assert list(in_parallel(allocator, [1], 2)) == [used]
+    assert allocator(1) == named
 
 
 def test_results_come_in_order():

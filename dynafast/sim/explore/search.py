@@ -14,6 +14,7 @@ from dynafast.sim.explore.schedule import Schedule, Shape
 from dynafast.sim.explore.shrink import shrink
 from dynafast.sim.explore.trial import Rig, Trial, replay
 from dynafast.sim.registry import injected
+from dynafast.sim.run import seldom_collected
 
 BATCH_COUNT = 1000
 
@@ -66,6 +67,7 @@ class Tally:
             self.examples[example.finding.name] = example
 
 
+@seldom_collected()
 def explore(
     seeds: range,
     faults: Collection[str] | None = None,
