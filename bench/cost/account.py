@@ -6,6 +6,7 @@ since some counters slow the nodes down: /proc gives the figures of the first ru
 
 Thread wake-ups are those of all threads but the event loop: for a hand-over of work, for the GIL, or after disk I/O.
 Python calls are those of the event loop. Requests share the work of a turn, so a busy machine changes the counts too.
+Ticks cost about the same each second under any load, so their share falls as the rate rises.
 
 With valgrind, a second table has the counts of ``python -m bench instructions``, also for Redis commands.
 """
@@ -48,6 +49,7 @@ ROWS = (
     "bytes written to the disk",
     "µs of CPU time",
     "of these, in compaction",
+    "of these, in ticks",
 )
 
 Account = Mapping[str, float | None]  # by the names in `ROWS`; None: not counted
@@ -116,10 +118,12 @@ def _move_tables(directory: Path, place: str) -> None:
 def _account(cluster: Cluster, give: Callable[..., load.Result], place: str, seed: int, *, traced: bool) -> Account:
     pids = [node.pid for node in cluster.nodes if node.pid]
     _move_tables(cluster.folder, place)
-    before = _totals(pids)
-    done = give(seed=seed).must_be_right().done
-    found = _totals(pids)
+    with counted.work_of(cluster) as work:
+        before = _totals(pids)
+        done = give(seed=seed).must_be_right().done
+        found = _totals(pids)
     found.subtract(before)
+    found["of these, in ticks"] = work["tick ns"] // 1000
     _move_tables(cluster.folder, place)
     with counted.python_calls(pids, cluster.folder) as calls, _traced(pids, found) if traced else nullcontext():
         give(seed=seed + 1).must_be_right()

@@ -22,6 +22,7 @@ from typing import Any
 from dynafast.cli.main import main
 from dynafast.core.node import Node
 from dynafast.errors import DynafastError
+from dynafast.net.server import _Server
 from dynafast.testing import Cluster
 
 WAIT_S = 30.0
@@ -29,6 +30,7 @@ WAIT_S = 30.0
 TCP_INFO = struct.Struct("156xI40xQ")
 
 _profile = cProfile.Profile()
+_spent: Counter[str] = Counter()
 
 
 def command(python: str = sys.executable) -> tuple[str, ...]:
@@ -123,6 +125,7 @@ def _work(node: Any) -> dict[str, int]:
     store = node.cluster.store
     return {
         **_traffic(),
+        **_spent,
         "fsyncs": _fsyncs(),
         "bytes stored": store.accepted_bytes,
         # RocksDB numbers its puts and deletes.
@@ -131,6 +134,18 @@ def _work(node: Any) -> dict[str, int]:
         "records read": node.cluster.replica.records_read,
         "background ns": node.runner.admission._used_cpu_ns,
     }
+
+
+def _time_ticks() -> None:
+    tick = _Server._tick
+
+    def timed_tick(server: _Server) -> int | None:
+        begun_ns = time.thread_time_ns()
+        wait_ns = tick(server)
+        _spent["tick ns"] += time.thread_time_ns() - begun_ns
+        return wait_ns
+
+    _Server._tick = timed_tick  # type: ignore[method-assign, assignment]
 
 
 def _handle_signals() -> None:
@@ -146,5 +161,6 @@ def _handle_signals() -> None:
 
 
 if __name__ == "__main__":
+    _time_ticks()
     _handle_signals()
     sys.exit(main())

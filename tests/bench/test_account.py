@@ -16,4 +16,5 @@ def test_the_account_without_perf(tmp_path, capsys, monkeypatch):
         assert [name for name, value in counts.items() if value is None] == ["system calls", "fsyncs"]
         assert counts["task switches"] > counts["thread wake-ups"] > 0
         assert counts["Python calls"] > 0
+        assert 0 < counts["of these, in ticks"] < counts["µs of CPU time"]
     assert found["page cache, depth 1"]["bytes read from files"] > 200
