@@ -9,8 +9,6 @@ and after a pause. It ends once every member has said that it is settled, in res
 the last reason for doubt was gone. Earlier responses do not count, because hints can move to a node that has responded.
 """
 
-from operator import attrgetter
-
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
@@ -19,8 +17,6 @@ from dynafast.protocol.messages import Heartbeat
 # Each tick renews certainty for so long. An idle node ticks more often, and peers take longer to suspect a frozen one.
 LEASE_NS = 550_000_000
 FOREVER_NS = 1 << 62
-
-_IS_USABLE = attrgetter("usable")
 
 
 class Doubt(BackgroundTask):
@@ -37,7 +33,10 @@ class Doubt(BackgroundTask):
 
     def is_settled(self) -> bool:
         """Whether this node reaches every member, and holds no hints."""
-        return not self.cluster.replica.hints.pending and all(map(_IS_USABLE, self.cluster.view.peers))
+        for peer in self.cluster.view.peers:
+            if not peer.usable:
+                return False
+        return not self.cluster.replica.hints.pending
 
     def hear(self, peer: Peer, response: Heartbeat, requested_ns: int) -> None:
         """Take the response to a heartbeat."""

@@ -3,7 +3,6 @@
 import re
 from collections.abc import Callable
 from functools import cache
-from types import NoneType
 from typing import Annotated, Any, ClassVar, Protocol, Self, TypeGuard, TypeVar, cast, get_args
 
 import msgspec
@@ -129,7 +128,7 @@ class Request[R](Struct, array_like=True, forbid_unknown_fields=True):
 
     def decode_response(self, result: object) -> R:
         """Return the response in a peer's *result*. One of type None is not read. Raises PeerProtocolError."""
-        if self.response_type is NoneType:
+        if self.response_type is type(None):
             return cast(R, None)
         read = decode_leniently if self.is_lenient else decode
         response: R = read(result, self.response_type, "response")
