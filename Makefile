@@ -100,6 +100,10 @@ test-bugs: $(VENV)/built $(VENV)/test
 test-simulator: $(VENV)/built
 	@$(BIN)/python -m tests.corpus check
 
+# Scenarios get huge pages, as the simulator's own processes do. Other suites measure the heap of the usual allocator.
+test-bugs: export PYTHONMALLOC ?= mimalloc
+test-bugs: export MIMALLOC_ALLOW_LARGE_OS_PAGES ?= 1
+
 # All fixed runs, which must also reach the places of the compiled bugs. The nightly workflow calls this.
 test-reach: $(VENV)/built $(VENV)/test
 	@$(WITH_BUGS) -m tests.corpus check --all
