@@ -12,6 +12,7 @@ Switches, read from the environment at build time:
 
 * ``DYNAFAST_DEBUG=1``: all checks on, even where the release build opts out, and no optimisation.
 * ``DYNAFAST_SANITIZE=1``: debug, for the address and undefined-behaviour sanitizers, and without freelists.
+* ``DYNAFAST_OPTIMIZE=0``: the usual checks, but no optimisation, which compiles much faster.
 * ``DYNAFAST_ANNOTATE=1``: writes ``_ext/NAME.html``, which shows where C calls into Python.
 * ``DYNAFAST_BENCH=0``: leaves ``bench/_ext`` out, as ``make demo`` and ``make test`` do.
 * ``DYNAFAST_PREBUILT=1``: leaves the compiled modules out: ``make build`` compiles them meanwhile, with ``build_ext``.
@@ -44,6 +45,7 @@ from setuptools.command.build_ext import build_ext  # noqa: E402
 
 SANITIZE = os.environ.get("DYNAFAST_SANITIZE") == "1"
 DEBUG = SANITIZE or os.environ.get("DYNAFAST_DEBUG") == "1"
+OPTIMIZE = os.environ.get("DYNAFAST_OPTIMIZE") != "0"
 JOBS = os.cpu_count() or 1
 IN_PLACE = bool({"--inplace", "editable_wheel"} & set(sys.argv))  # a checkout, not a wheel to be taken elsewhere
 PREBUILT = os.environ.get("DYNAFAST_PREBUILT") == "1"
@@ -137,6 +139,8 @@ def compile_args(source: Path) -> list[str]:
     level = next((level for level, names in LEVELS.items() if source.stem in names), "-O1")
     if source.parts[0] == "bench" or source.parent.name == "load":  # the load generator must not limit a benchmark
         level = "-O2"
+    if not OPTIMIZE:
+        level = "-O0"
     flags = [level, "-g0", "-fvisibility=hidden", *(LINUX_FLAGS if sys.platform == "linux" else [])]
     if source.stem == "record":  # gcc would call the CBOR readers, which doubles the instructions of decoding
         flags.append("-DCYTHON_INLINE=inline __attribute__((always_inline))")

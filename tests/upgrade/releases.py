@@ -1,7 +1,8 @@
 """The releases of dynafast, and how a test gets one of them to run.
 
 A release is built from the history of the repository into ``build/releases``, and stays there until ``make clean``. It
-uses the packages of the present environment, and the compiled modules that it has in common with this checkout.
+uses the packages of the present environment, and the compiled modules that it has in common with this checkout. Its
+other modules are not optimised, so it is not fit for benchmarks.
 Run this module to build all releases ahead of the tests.
 """
 
@@ -73,10 +74,9 @@ def _extract(name: str, commit: str, folder: Path) -> None:
 
 
 def _compile(folder: Path) -> None:
-    # With the usual flags and the same cache, only the modules that have changed since the release are compiled.
     cache = ROOT / (os.environ.get("DYNAFAST_BUILD_CACHE") or "build/modules")
     done = subprocess.run(
-        [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"],
+        [sys.executable, "-P", Path(__file__).with_name("compile.py"), "--quiet", "build_ext", "--inplace"],
         cwd=folder,
         env={**os.environ, "DYNAFAST_BUILD_CACHE": str(cache), "DYNAFAST_BENCH": "0"},
         stdout=subprocess.PIPE,
