@@ -28,7 +28,7 @@ build: $(VENV)/test $(VENV)/bench $(VENV)/built-bench
 
 # What all tests, the linters and the site need.
 everything: build $(VENV)/libraries $(VENV)/dynalite/installed $(VENV)/lint $(VENV)/site
-	@$(BIN)/python -m compileall -q dynafast
+	@$(BIN)/python -m compileall -q -j 0 dynafast
 
 # Compiling and fetching packages run side by side. Those of the tests come along, unless only the demo is asked for.
 WITH_TESTS := $(filter-out demo site client,$(or $(MAKECMDGOALS),build))
@@ -66,12 +66,14 @@ PYTEST := $(BIN)/python -m pytest --quiet --override-ini console_output_style=cl
 WORKERS := 3
 test-real: WORKERS := 4
 BY_FILE = --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
-# Tests in virtual time share nothing, and never wait.
-BY_TEST := --numprocesses 2 --dist worksteal
+# Tests in virtual time share nothing, and never wait. In CI they may get little CPU time for many minutes.
+BY_TEST := --numprocesses 2 --dist worksteal --override-ini faulthandler_timeout=3600
+# Lists the slowest tests and the costliest files, which only CI needs.
+COSTS := $(if $(CI),--durations 20)
 
 # tests/suites.py says which tests are quick.
 test: $(VENV)/built $(VENV)/test
-	@$(PYTEST) $(BY_FILE) --suite quick
+	@$(PYTEST) $(BY_FILE) --suite quick $(COSTS)
 
 # A peer of the DynamoDB gateway in tests and benchmarks. Needs Node.js and npm.
 $(VENV)/dynalite/installed: $(VENV)/installed
@@ -86,15 +88,15 @@ test-alone: build
 	@$(PYTEST) --suite alone $$(grep --recursive --files-with-matches --include='test_*.py' 'mark\.alone' tests)
 
 test-real: build $(VENV)/libraries $(VENV)/dynalite/installed
-	@$(PYTEST) $(BY_FILE) --suite real --durations 15
+	@$(PYTEST) $(BY_FILE) --suite real $(COSTS)
 
 test-virtual: build
-	@$(PYTEST) $(BY_TEST) --suite virtual --durations 15
+	@$(PYTEST) $(BY_TEST) --suite virtual $(COSTS)
 
 # The tests that inject bugs into compiled code run on a copy, since the shipped modules have none.
 WITH_BUGS := $(BIN)/python -m tests.bugs
 test-bugs: $(VENV)/built $(VENV)/test
-	@$(WITH_BUGS) -m pytest $(BY_TEST) --quiet --suite bugs
+	@$(WITH_BUGS) -m pytest $(BY_TEST) --quiet --suite bugs $(COSTS)
 
 # The simulator's fixed runs, without those that only repeat what others reach.
 test-simulator: $(VENV)/built

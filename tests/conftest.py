@@ -9,6 +9,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import suites
+from tests.costs import Costs
 from tests.forkserver import USUAL_START, Launcher
 from tests.progress import Progress
 from tests.tools import need_compiled_bugs
@@ -75,6 +76,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if config.option.suite and config.option.verbose < 0 and getattr(config.option, "numprocesses", None):
         config.pluginmanager.register(Progress(config))
+    if config.option.durations is not None:
+        config.pluginmanager.register(Costs())
 
 
 def pytest_ignore_collect(collection_path, config):

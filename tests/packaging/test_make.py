@@ -3,11 +3,14 @@
 import os
 import re
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 
 import pytest
 import yaml
+
+from tests.cluster.load import eventually
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -56,7 +59,8 @@ def _ci(checkout: Path, *stages: str, make: str = "") -> tuple[subprocess.Comple
     for installer in ("apt-get", "micromamba", "sudo"):
         _program(checkout / "bin" / installer, "exit 0")
     environment = {"PATH": f"{checkout}/bin:{os.environ['PATH']}", "HOME": str(checkout)}
-    done = subprocess.run([checkout / ".ci/run", *stages], env=environment, capture_output=True, text=True, check=False)
+    command = ["sh", "-c", 'CI_PID=$$ exec "$@"', "sh", checkout / ".ci/run", *stages]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     return done, log.read_text().splitlines()
 
 
@@ -78,6 +82,7 @@ def test_ci_ends_with_the_time_of_each_stage_and_the_summaries_of_pytest(tmp_pat
     _, end = done.stdout.split("==== all stages took")
     *times, summary = end.splitlines()[1:]
     assert {line.split()[0] for line in times} == set(re.findall(r"(?m)^stage_(\w+)\(", (ROOT / ".ci/run").read_text()))
+    assert all(re.search(r" passed in \d+:\d\d, with \d+ CPU s$", line) for line in times)
     assert summary == "7 passed in 0.50s"
 
 
@@ -88,6 +93,18 @@ def test_a_failure_in_any_lane_fails_ci(tmp_path, target, stage):
     done, _ = _ci(tmp_path, make=f'test "$1" != {target}')
     assert done.returncode == 1
     assert re.findall(r"(\w+) +FAILED", done.stdout) == [stage]
+
+
+def test_the_lanes_end_with_ci(tmp_path):
+    """The stage `quick` ends the script, once a stage of another lane has begun."""
+    make = """
+        test "$1" != lint || { echo $$ > lint.pid; exec sleep 600; }
+        test "$1" != test || { until test -s lint.pid; do sleep 0.1; done; kill "$CI_PID"; }
+    """
+    done, _ = _ci(tmp_path, make=make)
+    assert done.returncode == -signal.SIGTERM
+    process = Path("/proc", (tmp_path / "lint.pid").read_text().strip(), "cwd")  # a zombie has none
+    eventually(lambda: not process.exists(), "the lane has ended")
 
 
 def test_a_stage_fails_at_its_first_failing_command(tmp_path):
