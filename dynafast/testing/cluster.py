@@ -26,6 +26,8 @@ from dynafast.testing.reaper import Reaper, signals_delayed
 from dynafast.testing.relay import CONTROL
 
 POLL_S = 0.02
+POLL_MAX_S = 0.2
+POLL_SHARE = 0.1  # of the time that a wait has taken so far
 DELAY_MAX_S = 10.0
 
 
@@ -395,7 +397,7 @@ class Cluster:
 
     def _wait(self, failure: str, obstacle: Callable[[Client, list[Node]], str | None]) -> None:
         """Return once ``obstacle(client, running nodes)`` returns None. Raises ClusterError with *failure*."""
-        deadline = self._deadline()
+        began_s, deadline = time.monotonic(), self._deadline()
         running = [node for node in self.nodes if node.running]
         with self._client_of([node.address for node in running], timeout=2.0) as client:
             while True:
@@ -404,7 +406,8 @@ class Cluster:
                     return
                 if not deadline.left_s():
                     raise ClusterError(f"{failure} {deadline}: {found}")
-                time.sleep(POLL_S)
+                # A long wait polls less often, since each poll makes all nodes work.
+                time.sleep(min(max(POLL_S, POLL_SHARE * (time.monotonic() - began_s)), POLL_MAX_S))
 
     def tell_reaper(self, line: str) -> None:
         """Tell the reaper to end a process group if this process dies ("+ID" and a line end), or not to ("-ID")."""

@@ -426,6 +426,6 @@ def test_a_value_that_has_expired_since_the_export_is_not_written(
         assert run("export", file, "--prefix", "short", "--json", "--at", one).object["keys"] == 1
         deadline = time.monotonic() + 10
         while source.get(b"short") and time.monotonic() < deadline:
-            pass
+            time.sleep(0.05)
         assert run("import", file, "--at", two).status == 0
         assert not target.get(b"short")

@@ -12,8 +12,8 @@ from dynafast import Client, DynafastError
 from dynafast._ext.keys import position_of
 from dynafast.protocol import partition_at
 from dynafast.testing import Cluster, ClusterError
-from tests.client.server import wait_until
 from tests.cluster.command import run
+from tests.cluster.load import eventually
 from tests.storage.files import flip_byte
 
 
@@ -50,10 +50,10 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
             client.delete(key)
         secrets[b"expired"] = os.urandom(100)
         client.put(b"expired", secrets[b"expired"], ttl=0.05)
-        wait_until(lambda: client.get(b"expired").value is None, "the value has expired")
+        eventually(lambda: client.get(b"expired").value is None, "the value has expired")
         result = compact(cluster)
         assert (result.returncode, result.stdout.count("compacted")) == (0, 2)
-        wait_until(lambda: not any(on_disk(cluster.folder, value) for value in secrets.values()), "they are erased")
+        eventually(lambda: not any(on_disk(cluster.folder, value) for value in secrets.values()), "they are erased")
 
         for _ in range(3):  # a compaction that is under way may have read the file already, and replace it
             table = largest(cluster, "*.sst")
@@ -65,7 +65,7 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
                 break
         assert result.returncode != 0
         assert table.name in result.stderr
-        wait_until(lambda: "file.discarded" in node.log, "the file is discarded")
+        eventually(lambda: "file.discarded" in node.log, "the file is discarded")
         cluster.wait_until_clean()
         assert "level=warning event=file.corrupt" in node.log
         status = client.status(at=cluster.addresses[0])
@@ -90,7 +90,7 @@ def test_the_values_of_a_missing_blob_file_are_repaired() -> None:
                 return client.get(b"large", r=2).value == value
             return False
 
-        wait_until(repaired, "both replicas have the value")
+        eventually(repaired, "both replicas have the value")
 
 
 def test_a_node_whose_store_cannot_be_reopened_stops_and_names_the_remedy() -> None:
@@ -107,7 +107,7 @@ def test_a_node_with_corrupt_hints_names_the_remedy() -> None:
     with Cluster(nodes=3, partitions=8) as cluster, cluster.client() as client:
         node = cluster.nodes[0]
         cluster.nodes[2].kill()
-        wait_until(lambda: not all(row["alive"] for row in client.status(at=node.address)["members"]), "it is down")
+        eventually(lambda: not all(row["alive"] for row in client.status(at=node.address)["members"]), "it is down")
         with Client(node.address) as near:
             assert not near.put_many((b"%d" % number, b"v") for number in range(2000))
         node.stop()
@@ -132,7 +132,7 @@ def test_what_is_readable_of_a_last_copy_is_exported(tmp_path: Path, offset: int
             file.write(b"corrupt")
         cluster.nodes[0].start()
         assert run(cluster, "export", tmp_path / "none.jsonl", "--timeout=1").returncode == 4
-        wait_until(lambda: "--skip-unreadable" in run(cluster, "status").stdout, "the warning names the remedy")
+        eventually(lambda: "--skip-unreadable" in run(cluster, "status").stdout, "the warning names the remedy")
         skipping = ("export", "--skip-unreadable", "--timeout=1")
         results = [run(cluster, *skipping, tmp_path / name) for name in ("a.jsonl", "a.dyn")]
         if offset == 1000:  # interrupted after the gap

@@ -153,6 +153,7 @@ def test_a_full_disk_refuses_writes_keeps_none_and_recovers(data: Path, shim: Sh
                 break
             except StoreError:
                 assert time.monotonic() < deadline, "the store has not recovered"
+                time.sleep(0.05)
         assert child.ask("full") is False
         child.ask("sync")
         assert child.ask("get", "refused 0") is None
@@ -182,6 +183,7 @@ def test_a_full_disk_lets_what_was_accepted_before_be_synced(data: Path, shim: S
                 break
             except StoreError:
                 assert time.monotonic() < deadline, "the store has not recovered"
+                time.sleep(0.05)
         child.ask("sync")
         child.ask("close")
     store = RocksStore(data)

@@ -10,9 +10,7 @@ import socket
 import ssl
 import subprocess
 import sys
-import time
 import tracemalloc
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -28,16 +26,11 @@ from dynafast.protocol.limits import VALUE_MAX
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
 from dynafast.web.responses import streamed
+from tests.cluster.load import eventually
 from tests.web.conftest import web_of, web_process
 
 ROOT = Path(__file__).parents[2]
 METRIC = re.compile(r"\bdynafast_[a-z_]+")
-
-
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline
 
 
 def test_a_value_comes_back_as_it_was_put_and_is_gone_after_a_delete(http: httpx.Client) -> None:
@@ -242,7 +235,7 @@ def test_a_value_with_a_ttl_expires(http: httpx.Client) -> None:
     assert http.put("/keys/short?ttl=0.2", content=b"x").status_code == 204
     assert http.put("/keys/long?ttl=1h", content=b"x").status_code == 204
     assert http.put("/keys/brief?ttl=200ms", content=b"x").status_code == 204
-    until(lambda: http.get("/keys/short").status_code == http.get("/keys/brief").status_code == 404)
+    eventually(lambda: http.get("/keys/short").status_code == http.get("/keys/brief").status_code == 404, "both expire")
     assert http.get("/keys/long").content == b"x"
 
 
@@ -265,7 +258,7 @@ def test_metrics_show_all_nodes_and_one_that_does_not_answer(cluster: Cluster, h
     assert http.get("/ready").json() == {"ready": True, "reason": None}
     cluster.nodes[3].pause()  # its connections stay open, and nothing comes
     try:
-        until(lambda: [samples(http)["dynafast_up", f"n{number}"] for number in (1, 2, 3, 4)] == [1, 1, 1, 0])
+        eventually(lambda: [samples(http)["dynafast_up", f"n{n}"] for n in (1, 2, 3, 4)] == [1, 1, 1, 0], "n4 is down")
     finally:
         cluster.nodes[3].resume()
 
@@ -333,7 +326,7 @@ def test_each_request_has_the_rights_of_its_own_token() -> None:
             before = ssl.get_server_certificate(where)
             authority.node("web", serves_web=True, days=20)
             process.send_signal(signal.SIGHUP)
-            until(lambda: ssl.get_server_certificate(where) != before)
+            eventually(lambda: ssl.get_server_certificate(where) != before, "the new certificate is in use")
 
             for path in ("/cluster", "/key?key=user:1", "/ready", "/keys/user:1", "/atomic/user:1"):
                 for token in (None, "guess"):
