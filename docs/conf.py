@@ -1,5 +1,6 @@
 """Sphinx makes the site from the Markdown files of this repository: `make site`. docs/index.md lists the pages."""
 
+import gc
 import re
 from pathlib import Path
 
@@ -10,6 +11,7 @@ project = "dynafast"
 html_title = "dynafast"
 root_doc = "docs/index"
 include_patterns = ["docs/**.md", "bench/peers/README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md"]
+exclude_patterns = [".*", "build"]  # Sphinx would look through all of .venv
 extensions = ["myst_parser"]
 myst_heading_anchors = 4  # links to headings work as they do in the repository
 smartquotes = False  # they would change --options
@@ -35,6 +37,7 @@ def _add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
 
 def setup(app: Sphinx) -> None:
     """Called by Sphinx."""
+    gc.set_threshold(200_000, 100)  # the default takes a quarter of the build's time
     app.connect("source-read", _add_navigation)
     for kind in ("frame", "exchange", "vector"):  # of the protocol pages
         app.add_lexer(kind, TextLexer)
