@@ -19,7 +19,7 @@ from bench.output import save, table
 from dynafast import DynafastError
 
 FULL = Size(partitions=1024, calls=600, keys=30_000, seconds=1.0, rounds=3)
-QUICK = Size(partitions=64, calls=50, keys=2000, seconds=0.1, rounds=1)
+QUICK = Size(partitions=16, calls=50, keys=2000, seconds=0.1, rounds=1)
 
 PARTS: Mapping[str, Callable[[Size, rocksdb.RecordCosts], Iterable[Count | Time]]] = {
     "requests": times.requests,

@@ -11,6 +11,7 @@ import sys
 import tarfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +43,7 @@ pytestmark = pytest.mark.filterwarnings("ignore")  # warnings of the libraries a
 Address = tuple[str, int]
 MASTER = "mymaster"
 BEFORE, AFTER = 30, 100  # keys that are written before the node dies, and in all
+LOOPS = ExitStack()  # the event loops of the present test
 
 
 @signals.setup_logging.connect
@@ -68,7 +70,9 @@ def key_by_key(three: Cluster) -> Address:
 @pytest.fixture(autouse=True)
 def _collected() -> Iterator[None]:
     """Let the libraries leave connections open: those of a test are collected before its warnings count."""
-    yield
+    with LOOPS:
+        yield
+    ConnectionFactory._pools.clear()  # django-redis would use this cluster's pool for the next one with its URL
     gc.collect()
 
 
@@ -105,7 +109,6 @@ def django_cache(nodes: list[Address]) -> Store:
 
 def django_redis_cache(nodes: list[Address]) -> Any:
     django_cache(nodes)
-    ConnectionFactory._pools.clear()  # it keeps one for each URL in the process, which is that of an earlier cluster
     options = {
         "CLIENT_CLASS": "django_redis.client.SentinelClient",
         "CONNECTION_FACTORY": "django_redis.pool.SentinelConnectionFactory",
@@ -165,7 +168,7 @@ def flask_sessions(nodes: list[Address]) -> Store:
 
 
 def aiocache_cache(nodes: list[Address]) -> Store:
-    runner = asyncio.Runner()
+    runner = LOOPS.enter_context(asyncio.Runner())
     options = {"service_name": MASTER, "sentinel_manager": AsyncSentinel(nodes, socket_timeout=2)}
 
     async def make() -> Any:
@@ -176,7 +179,7 @@ def aiocache_cache(nodes: list[Address]) -> Store:
 
 
 def key_value(nodes: list[Address]) -> Store:
-    runner = asyncio.Runner()
+    runner = LOOPS.enter_context(asyncio.Runner())
 
     async def make() -> Any:
         client = AsyncSentinel(nodes, socket_timeout=2).master_for(MASTER, decode_responses=True)
@@ -223,7 +226,7 @@ LIBRARIES = [
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_a_library_goes_on_at_the_next_node_when_its_node_dies(library: Callable[[list[Address]], Store]) -> None:
     """A call under way may fail, as with a redis-server. What was written is there, and later calls work."""
-    with Cluster(3, options=["--redis", "127.0.0.1:0"]) as cluster:
+    with Cluster(3, partitions=8, options=["--redis", "127.0.0.1:0"]) as cluster:
         store, written = library(addresses(cluster)), []
         for number in range(AFTER):
             if number == BEFORE:
@@ -286,10 +289,12 @@ def test_py_key_value_puts_many(key_by_key: Address, ttl: int | None) -> None:
 def tests_of_django(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("django")
     pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "Django", "--dest", "."]
-    subprocess.run([*pip, f"Django=={django.__version__}"], cwd=directory, check=True, timeout=300)
+    pip += ["--no-build-isolation", f"Django=={django.__version__}"]
+    subprocess.run(pip, cwd=directory, check=True, timeout=300)
     [package] = directory.glob("*.tar.gz")
     with tarfile.open(package) as archive:
-        archive.extractall(directory, filter="data")
+        tests = (member for member in archive if Path(member.name).parts[1:2] == ("tests",))
+        archive.extractall(directory, tests, filter="data")
     return package.with_name(package.name.removesuffix(".tar.gz")) / "tests"
 
 

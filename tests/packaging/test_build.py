@@ -33,6 +33,14 @@ for call in (lambda: typed(None), lambda: indexed([], 0), lambda: attribute(None
 """
 
 
+@pytest.fixture(autouse=True, scope="module")
+def _one_cache(tmp_path_factory):
+    """All projects have the same module of Cython's helpers, which takes longer to compile than their own."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DYNAFAST_BUILD_CACHE", str(tmp_path_factory.mktemp("modules")))
+        yield
+
+
 def make_project(directory: Path, sources: dict[str, str]) -> None:
     (directory / "_ext").mkdir()
     (directory / "dynafast").mkdir()
@@ -46,7 +54,7 @@ def make_project(directory: Path, sources: dict[str, str]) -> None:
 
 
 def python(directory: Path, *words: str, debug: bool = True) -> str:
-    environment = os.environ | {"DYNAFAST_DEBUG": str(int(debug)), "DYNAFAST_BUILD_CACHE": ""}
+    environment = os.environ | {"DYNAFAST_DEBUG": str(int(debug)), "DYNAFAST_OPTIMIZE": "0"}
     return subprocess.check_output([sys.executable, *words], cwd=directory, env=environment, text=True)
 
 

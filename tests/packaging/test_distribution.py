@@ -11,6 +11,7 @@ import tomllib
 import venv
 import zipfile
 from importlib import metadata
+from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
@@ -100,8 +101,12 @@ def _copy_distribution(found: metadata.Distribution, site: Path) -> None:
     """Copy the files that belong to an installed distribution into another environment's *site* folder."""
     for file in found.files or ():
         if ".." not in file.parts and file.suffix != ".pyc":
+            source = Path(found.locate_file(file))
             (site / file).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(str(found.locate_file(file)), site / file)
+            shutil.copy2(source, site / file)  # with its time, so that its bytecode stays valid
+            if file.suffix == ".py" and (bytecode := Path(cache_from_source(source))).exists():
+                (site / file).with_name("__pycache__").mkdir(exist_ok=True)
+                shutil.copyfile(bytecode, cache_from_source(site / file))
 
 
 def test_sdist_holds_what_a_build_and_a_test_run_need(unpacked_sdist: Path) -> None:

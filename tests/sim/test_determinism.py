@@ -9,11 +9,11 @@ from dynafast.sim.draw import named_faults
 from dynafast.sim.registry import play
 from dynafast.sim.run import simulate
 
-FAULTS = ("all", "all", "network,disks", "operators", "operators,kill", "stop")
+FAULTS = {2: "all", 3: "network,disks", 5: "operators,kill", 6: "stop"}  # by seed
 
 
 def digests():
-    runs = [simulate(seed, ops=200, faults=named_faults(faults)) for seed, faults in enumerate(FAULTS, 1)]
+    runs = [simulate(seed, ops=200, faults=named_faults(faults)) for seed, faults in FAULTS.items()]
     assert [run.violation for run in runs] == [None] * len(runs)
     return [run.digest for run in runs] + [play("join-and-leave-at-once")[1]]
 

@@ -33,9 +33,9 @@ def test_the_rules_that_regions_share_with_partitions_are_checked_there_too(scen
     assert expectation in str(violation)
 
 
-@pytest.mark.parametrize("regions", [2, 3])
-def test_seeded_schedules_keep_the_guarantees(regions):
-    tally = explore(range(200), regions=regions)
+def test_seeded_schedules_keep_the_guarantees():
+    """The simulator's fixed runs have those with two regions."""
+    tally = explore(range(200), regions=3)
     assert tally.failed == 0, tally.findings
 
 

@@ -9,7 +9,8 @@ from dynafast.sim.run import simulate
 
 def test_a_filmed_run_is_the_same_run() -> None:
     recorder = Recorder()
-    assert simulate(5, ops=200, recorder=recorder).digest == simulate(5, ops=200).digest
+    options = {"nodes": 3, "ops": 200, "faults": frozenset({"kill", "partition", "join"})}
+    assert simulate(5, **options, recorder=recorder).digest == simulate(5, **options).digest
     shown = recorder.cut("Seed 5", None, "dynafast sim --seed 5")
     assert shown["broken"] is None
     assert {kind for _, _, _, kind, _ in shown["messages"]} >= {"ask", "write", "answer"}
