@@ -10,6 +10,18 @@ cdef bint is_unavailable(failure) except -1:
     return failure is not None and isinstance(failure, RequestError) and failure.code == "unavailable"
 
 
+cdef str _witness_without_ring(Core core, str silent):
+    """Return the node whose response has shown that another one is *silent*, if the client has no ring yet; or None.
+
+    Only the ring tells which nodes share a machine. Without it, the next address may be a worker of the same one.
+    """
+    cdef Link link = core.links.get(silent)
+    if core.ring is not None or link is None or link.silence is None or link.silence.witness is None:
+        return None
+    link = link.silence.witness.link
+    return link.address if link.state == OPEN and not is_out(core, link) else None
+
+
 @cython.final
 cdef class Choice:
     """The nodes that one request has been sent to. *failure* is always that of its last try, or None."""
@@ -83,7 +95,9 @@ cdef class Choice:
         if self.is_update() and not self.may_pass_home(silent):
             return None
         self.hedged = self.hedged or [silent]
-        address = self.core.choose(self.key, self.hedged, False)
+        address = _witness_without_ring(self.core, silent)
+        if address is None or address in self.hedged:
+            address = self.core.choose(self.key, self.hedged, False)
         if address is not None:
             self.hedged.append(address)
         return address

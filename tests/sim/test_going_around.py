@@ -277,6 +277,21 @@ def test_a_request_without_a_key_is_hedged_to_another_machine(fault):
     assert machine.isdisjoint(stage.user.core.choose(None, (home.address,), False) for _ in range(100))
 
 
+@pytest.mark.parametrize("begin", [overwrite, lambda call: call.get(KEY)], ids=["put", "get"])
+def test_a_client_without_a_ring_hedges_to_another_machine(begin):
+    stage = Stage(nodes=6, workers=2)
+    first, second = stage.hosts[:2]
+    assert first.label == second.label
+    stage.user = Program(stage.sim, "new user", timeout_ms=5000)
+    for host in (first, second):
+        stage.user.core.reach(host.address)
+    stage.user._perform_effects()
+    stage.wait(0.1)
+    MACHINE_FAULTS[FROZEN](stage.sim, [first, second], None)
+    assert stage.user.core.ring is None
+    assert stage.took_ms(begin) < 300
+
+
 def test_an_update_beside_a_frozen_home_takes_at_most_1200_ms_whenever_the_last_heartbeat_was():
     for delay_ms in range(0, 300, 60):
         stage = Stage()
