@@ -285,6 +285,16 @@ def test_a_get_leaves_a_silent_replica_however_slow_that_usually_is():
     peer_at(home, third).latency_ns = 500 * MS
     pause(cluster, second)
     assert took_ms(cluster, lambda: ask(RedisPipe(home), "GET cart"), None) <= 200
+    peer_at(home, third).latency_ns = 1_000 * MS
+    assert took_ms(cluster, lambda: ask(RedisPipe(home), "GET cart"), None) <= 20
+
+
+def test_the_wait_for_a_frozen_home_is_not_the_latency_of_the_next_replica():
+    cluster = settled(3)
+    home, second, third = holders(cluster, KEY)
+    pause(cluster, home)
+    assert ask(RedisPipe(second), "SET cart v") == "OK"
+    assert 0 < peer_at(second, third).latency_ns <= 20 * MS
 
 
 @pytest.mark.parametrize("options", [{}, {"values": True}, {"prefix": ATOMIC_PREFIX}])
