@@ -23,10 +23,10 @@ from libc.string cimport memcmp, memcpy, memset
 
 cimport cython
 
-from dynafast._ext.clock cimport ms_to_time, time_to_ms
+from dynafast._ext.clock cimport MAX_OFFSET, ms_to_time, time_to_ms
 from dynafast._ext.codec cimport Buffer, Cursor, encode_item, load_be, read_item, store_be
 from dynafast._ext.data.change cimport ADD, CALLER, DELETE, RUN, SET, Change
-from dynafast._ext.data.record cimport Version
+from dynafast._ext.data.record cimport RETRY_MS, Version
 from dynafast._ext.probes cimport reached
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -174,25 +174,32 @@ cdef class Register:
         return time
 
     cdef Register noted(self, Change change, uint64_t time, int64_t result):
-        """Add a change to the list of a new state, and drop the oldest ones."""
+        """Add a change to the list of a new state, unless it has no other copy. Drop the oldest ones."""
         cdef const uint8_t *first = self.listed
         cdef Py_ssize_t size = PyBytes_GET_SIZE(self.listed)
-        cdef uint64_t oldest, kept = ms_to_time(KEPT_MS)
+        cdef Py_ssize_t count, added = 0 if _is_only_copy(self, change) else <Py_ssize_t>CHANGE_SIZE
+        cdef uint64_t oldest
         cdef bytes listed
         cdef uint8_t *to
-        while size >= KEPT_MIN * CHANGE_SIZE:
+        while size:
+            count = (size + added) // CHANGE_SIZE
             oldest = load_be(first + 8, 8) & ~REFUSED
-            if size < KEPT_MAX * CHANGE_SIZE and oldest + kept >= self.version:
+            if count <= KEPT_MAX and oldest + _kept_for(count) >= self.version:
                 break
+            if count <= KEPT_MIN:
+                reached("outcome-outlives-its-retries")
             self.forgotten = max(self.forgotten, oldest)
             first += CHANGE_SIZE
             size -= CHANGE_SIZE
-        listed = PyBytes_FromStringAndSize(NULL, size + CHANGE_SIZE)
+        listed = PyBytes_FromStringAndSize(NULL, size + added)
         to = <uint8_t *>PyBytes_AS_STRING(listed)
         memcpy(to, first, size)
-        store_be(to + size, change.name, 8)
-        store_be(to + size + 8, time, 8)
-        store_be(to + size + 16, <uint64_t>result, 8)
+        if added:
+            store_be(to + size, change.name, 8)
+            store_be(to + size + 8, time, 8)
+            store_be(to + size + 16, <uint64_t>result, 8)
+        else:
+            reached("only-copy-is-not-listed")
         self.listed = listed
         self.fence = max(self.fence, change.fence)
         return self
@@ -369,6 +376,22 @@ cdef inline bint _is_given_up(Change change, Register held, uint64_t now) noexce
     Whatever it sends afterwards is listed with a later time. So a leader whose clock lags cannot undo that either.
     """
     return change.until != 0 and (now > change.until or held.latest() > change.until)
+
+
+cdef inline uint64_t _kept_for(Py_ssize_t count) noexcept:
+    """Return for how long the oldest of *count* changes stays listed.
+
+    A short list keeps it until every sender has given up, even if the new version comes from a clock that is as far
+    ahead as nodes accept. All that was sent before it is late by then, so `Register.forgotten` refuses nothing more.
+    """
+    if count > KEPT_MIN:
+        return ms_to_time(KEPT_MS)
+    return ms_to_time(<uint64_t>RETRY_MS + MAX_OFFSET)
+
+
+cdef inline bint _is_only_copy(Register held, Change change) noexcept:
+    """Whether nobody will ever look for a change in the list: it has had no other copy, and will get none."""
+    return change.is_last_try and not _lists_any_outcome(held, change)
 
 
 cdef Register _noted(Register after, Change change, int64_t result):

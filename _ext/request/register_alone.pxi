@@ -3,6 +3,8 @@
 # They do what an `AtomicRead` or an `Agreement` would do there, without the bookkeeping of a ballot. Whatever has to
 # wait for memory or for other requests on the key is left to those.
 
+from dynafast._ext.wire.resp import RespConnection
+
 from dynafast._ext.data.atomic cimport STEPS, accepted, is_decided, promise_of, promised, register_of, with_register
 from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport vote
@@ -141,7 +143,8 @@ cdef class LoneRequest(LocalAttempt):
         ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
         if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
             return False
-        self.change.is_last_try = True
+        # Only this node knows the write id of a Redis command. Any other client may send its change again.
+        self.change.is_last_try = type(self.client) is RespConnection
         after = apply_change(self, register.ended(now, max(now, epoch + 1)), now, epoch, None)
         if after is register and is_decided(held):
             self.deliver(register)

@@ -214,6 +214,8 @@ cdef class ChangeRelay(Forward):
             violated("a relay would begin a turn before the last one has ended")
         if self.is_applied or self.is_result_listed:
             violated("a relay would send a change whose outcome it knows")
+        if change.is_last_try and is_tried(change):
+            violated("a relay would retry a change that the key's state does not list")
         if change.name and (self.awaited or self.is_unknown):
             reached("relay-leaves-copy-behind")
             change.note_copy(RELAY)

@@ -16,6 +16,8 @@ PROBES = {
     "no-listed-for-caller": "A retry changes nothing, and is listed all the same.",
     "no-listed-for-own-copy": "A change that its node has proposed before changes nothing, and is listed.",
     "commands-without-effect-listed": "Redis commands with another copy change nothing, and are listed.",
+    "outcome-outlives-its-retries": "A short list drops a change, since its sender has long given up.",
+    "only-copy-is-not-listed": "A node with all seats applies a Redis command, which nobody can retry.",
     "change-is-late": "A first attempt is older than the state's list.",
     "retry-is-uncertain": "A retry is older than the state's list.",
     "refusal-is-uncertain": "The condition of such a retry fails.",

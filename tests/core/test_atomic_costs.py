@@ -4,8 +4,10 @@ from itertools import permutations
 
 import pytest
 
+from dynafast._ext.data.atomic import register_of
 from dynafast.errors import StoreError
-from dynafast.protocol import Op
+from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.machines.disk import stored_as
 from tests.core.cold import finish, turn_cold
 from tests.core.harness import MS, Cluster, Pipe
 from tests.core.redis import RedisPipe, ask
@@ -190,6 +192,17 @@ def test_a_redis_command_without_effect_writes_nothing(nodes: int, command: str,
     before = written(cluster)
     assert [ask(first, command), ask(last, command)] == [reply, reply]
     assert written(cluster) == before
+
+
+@pytest.mark.parametrize(("nodes", "listed"), [(1, 1), (3, 4)])
+def test_a_state_lists_redis_commands_only_where_they_can_be_retried(nodes: int, listed: int) -> None:
+    cluster = Cluster(nodes)
+    client, pipe = cluster.client(0), RedisPipe(cluster.members[0], all_atomic=True)
+    add(client, b"key", 1)
+    assert [ask(pipe, "INCR key") for _ in range(3)] == [2, 3, 4]
+    record = cluster.members[0].node.cluster.replica.read(stored_as(ATOMIC_PREFIX + b"key"))
+    assert len(register_of(record).changes) == listed
+    assert add(client, b"key", 1)[2][0] == 1
 
 
 @pytest.mark.parametrize("size", [16, 120])

@@ -62,6 +62,16 @@ def test_a_copy_that_nobody_could_recognise_is_not_done() -> None:
     assert Register().after(change(ADD, 1), NOW + 1, NOW + 1).code == "late", "a round may have forgotten it"
 
 
+@pytest.mark.parametrize(("age_ms", "count"), [(119_000, 2), (121_000, 1)])
+def test_a_change_stays_listed_for_the_longest_timeout_on_a_clock_that_is_ahead(age_ms: int, count: int) -> None:
+    first = Register().after(change(ADD, 1), NOW + 1, 0).register
+    later = NOW + age_ms * MS
+    held = first.after(change(ADD, 1, id=2, sent=later), later + 1, 0).register
+    assert len(held.changes) == count
+    retry = held.after(change(ADD, 1, repeat=True), later + 2, 0)
+    assert (retry.code, retry.register.value) == (None if count == 2 else "uncertain", b"2")
+
+
 def test_many_changes_in_a_second_are_remembered() -> None:
     held = Register()
     for number in range(100):

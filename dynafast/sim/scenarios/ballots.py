@@ -14,6 +14,7 @@ from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.keys import item_key
 from dynafast.errors import RequestError
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.protocol.limits import TIMEOUT_MAX_MS
 from dynafast.sim.faults.operators import OperatorRequest, may_be_done, told
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host
@@ -203,6 +204,19 @@ def change_retried_just_in_time(cluster: ScenarioCluster) -> None:
     for number, expected in ((1, 1), (2, total + 1)):
         answer = _add(cluster, host, number, {**sent, "repeat": True})
         cluster.expect(told(answer) == "ok" and answer[2][0] == expected, f"the retry gets its sum: {answer}")
+
+
+@shaped(nodes=3)
+def slow_retry_on_a_quiet_key(cluster: ScenarioCluster) -> None:
+    """Two changes are retried just before the longest timeout, behind a third. Only one had arrived before."""
+    host = cluster.holders(KEY)[0]
+    sent = {"time": host.node.coordinator.time}
+    _add(cluster, host, 1, sent)
+    cluster.wait(TIMEOUT_MAX_MS / 1000 - 1)
+    _count(cluster, host, NAME)
+    for number, expected in ((1, 1), (2, 3)):
+        response = _add(cluster, host, number, {**sent, "repeat": True})
+        cluster.expect(told(response) == "ok" and response[2][0] == expected, f"the retry gets its sum: {response}")
 
 
 def refused_copy_that_arrives_late(cluster: ScenarioCluster) -> None:
@@ -503,6 +517,16 @@ def single_voter_loses_power(cluster: ScenarioCluster) -> None:
         cluster.expect(_count(cluster, host, b"counter") == number, f"the counter reaches {number}")
         host.lose_power()
         cluster.restart(host)
+
+
+@shaped(nodes=1)
+def retry_at_a_single_voter(cluster: ScenarioCluster) -> None:
+    """A cluster of one node gets a change twice. Only for a Redis command may it assume that there is no other copy."""
+    host = cluster.hosts[0]
+    sent = {"time": host.node.coordinator.time}
+    for options in (sent, {**sent, "repeat": True}):
+        response = _add(cluster, host, 1, options)
+        cluster.expect(told(response) == "ok" and response[2][0] == 1, f"the retry gets its sum: {response}")
 
 
 @shaped(nodes=1)

@@ -300,6 +300,8 @@ BUGS = {
     "retract-sent-change": Bug("proposal-that-one-node-has-stored", ("story: the outcome is unknown",)),
     # The next bugs concern reads for update, ranges, and changes that arrive twice.
     "forget-before-timeout": Bug("change-retried-just-in-time", ("story: the retry gets its sum",)),
+    "short-list-forgets-early": Bug("slow-retry-on-a-quiet-key", ("outcomes-kept", "story: the retry gets its sum")),
+    "lone-node-lists-nothing": Bug("retry-at-a-single-voter", ("linearizable", "story: the retry gets its sum")),
     "for-update-of-a-minority": Bug("read-for-update-of-a-half-done-change", ("linearizable", "story: the other two")),
     "for-update-below-promise": Bug("read-for-update-below-a-promise", ("linearizable", "story: the other two")),
     "for-update-joins-late": Bug("read-for-update-after-a-prepare", ("linearizable", "story: the read shows")),
