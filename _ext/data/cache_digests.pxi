@@ -7,6 +7,9 @@ cdef enum:
     TAKEN = 2
     EXPIRING = 4
     MARKS = REPLACEABLE | EXPIRING
+    # The expiry of a record has a second entry, whose tag differs in this bit. So it lies in the same bucket, and
+    # evicts another entry than the first does.
+    EXPIRY_BIT = 1 << 24
     REGION_BITS = 12                # the first bits of a position, which choose its generation
 
 
@@ -79,6 +82,33 @@ cdef inline uint32_t *_generations(Digests digests) noexcept:
     return <uint32_t *>(digests.tables + digests.table_count)
 
 
+cdef inline Known *_find_or_add(Digests digests, uint64_t tag) noexcept:
+    """Return the entry for *tag*, which the caller must fill in; NULL if there is no memory. A new one has the tag 0."""
+    cdef Table *table = digests._table(tag)
+    cdef Known *entry = _find(table, tag)
+    if entry != NULL:
+        return entry
+    if 2 * table.count >= table.size and table.size < digests.table_size_max:
+        digests._grow(table)
+    if table.size == 0:
+        return NULL
+    entry = _place(table, tag)
+    table.count += entry.tag == 0
+    entry.tag = 0
+    return entry
+
+
+cdef inline Known *_find_expiry(Digests digests, const Known *entry) noexcept:
+    """Return the second entry of an expiring record, whose `digest` is the expiry; else NULL."""
+    return _find(digests._table(entry.tag), entry.tag ^ EXPIRY_BIT) if entry.tag & EXPIRING else NULL
+
+
+cdef inline void _free(Digests digests, Known *entry) noexcept:
+    if entry != NULL:
+        digests._table(entry.tag).count -= 1
+        entry.tag = 0
+
+
 @cython.final
 cdef class Digests:
     """The digests of the records under as many object keys as fit into *capacity* bytes.
@@ -133,22 +163,32 @@ cdef class Digests:
         if self.table_count == 0:
             return
         cdef uint64_t tag = self._tag(key)
-        cdef Table *table = self._table(tag)
-        cdef Known *entry = _find(table, tag)
-        if entry == NULL:
-            if 2 * table.count >= table.size and table.size < self.table_size_max:
-                self._grow(table)
-            if table.size == 0:
-                return
-            entry = _place(table, tag)
-            table.count += entry.tag == 0
-        entry.tag, entry.digest = tag | (REPLACEABLE if replaceable else 0), digest
-
-    def mark_expiring(self, bytes key not None):
-        """Add to the entry of a key that its record expires. The next `note` of the key removes the mark."""
-        cdef Known *entry = self._entry(key)
+        cdef Known *entry = _find_or_add(self, tag)
         if entry != NULL:
-            entry.tag |= EXPIRING
+            _free(self, _find_expiry(self, entry))
+            entry.tag = tag | (REPLACEABLE if replaceable else 0)
+            entry.digest = digest
+
+    def mark_expiring(self, bytes key not None, uint64_t expiry=0):
+        """Add to the entry of a key that its record expires, and when, if that is given. The next `note` undoes it."""
+        cdef Known *entry = self._entry(key)
+        cdef uint64_t tag
+        if entry == NULL:
+            return
+        entry.tag |= EXPIRING
+        if expiry:
+            tag = (entry.tag ^ EXPIRY_BIT) & ~<uint64_t>MARKS
+            _find_or_add(self, tag)[0] = Known(tag, expiry)
+
+    def expiry_of(self, bytes key not None):
+        """Return when the record of a key expires, 0 if it has no mark, or None if that is not known."""
+        cdef Known *entry = self._entry(key)
+        if entry == NULL:
+            return None
+        if not entry.tag & EXPIRING:
+            return 0
+        entry = _find_expiry(self, entry)
+        return None if entry == NULL else entry.digest
 
     def is_expiring(self, bytes key not None):
         """Whether a key has an entry with that mark. This counts as no lookup."""
@@ -159,8 +199,8 @@ cdef class Digests:
         """Drop the entry of a key, if there is one."""
         cdef Known *entry = self._entry(key)
         if entry != NULL:
-            self._table(entry.tag).count -= 1
-            entry.tag = 0
+            _free(self, _find_expiry(self, entry))
+            _free(self, entry)
 
     def forget_positions(self, uint64_t first, uint64_t last):
         """Drop the entries of all keys at the positions from *first* to *last*, and of the rest of their regions."""

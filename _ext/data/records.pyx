@@ -7,6 +7,7 @@ hint. Everything treats a record that does not count as absent, and it is delete
 May not: write. A write must also update hints and Merkle trees, which the subclass `Replica` does.
 """
 
+from dynafast._ext.data.atomic import holds_value
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Family, partition_range
 
@@ -18,6 +19,7 @@ from libc.string cimport memset
 
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport store_be
+from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.cache cimport unpack, unpacked
 from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.data.record cimport borrow_stored, gc_due, load_stored, put_stored, write_name
@@ -59,6 +61,24 @@ cdef bint _digest_tells_all(Record record, const Local *local, uint64_t boot) no
         if record.dots[i].counter == 1 and record.dots[i].actor == write_name(record.dots[i].id):
             return False
     return local.hint_count == 0 and local.boot != boot and (is_lasting(record) or _is_expiring(record))
+
+
+cdef int _note_digest(Records records, bytes object_key, Record record, const Local *local) except -1:
+    """Enter a stored record into the digest cache.
+
+    A put's coordinator tells the replicas whether a value expires sooner than the last. The leader of an atomic key
+    does not, so its seats remember the expiry. They read an atomic tombstone, since its fencing token matters to GC.
+    """
+    cdef bint is_replaceable = _digest_tells_all(record, local, records.boot)
+    cdef bint is_expiring = _is_expiring(record)
+    cdef uint64_t expiry = 0
+    if is_expiring and is_atomic(object_key):
+        is_replaceable = is_replaceable and holds_value(record)
+        expiry = record.expiry()
+    records.hot.digests.note(object_key, record.hash(), is_replaceable)
+    if is_expiring:
+        records.hot.digests.mark_expiring(object_key, expiry)
+    return 0
 
 
 cdef class Records:
@@ -201,9 +221,7 @@ cdef class Records:
             self.clear_counts[partition], record.hash(),
         )
         if self.keeps_digests() and self.mode_at(partition) != NONE:
-            self.hot.digests.note(object_key, record.hash(), _digest_tells_all(record, local, self.boot))
-            if _is_expiring(record):
-                self.hot.digests.mark_expiring(object_key)
+            _note_digest(self, object_key, record, local)
         elif self.hot.digests.size:
             self.hot.digests.forget(object_key)
         return 0

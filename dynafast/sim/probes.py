@@ -32,6 +32,7 @@ PROBES = {
     # Atomic changes in one trip
     "change-takes-one-trip": "A leader sends PROPOSE.",
     "one-trip-is-refused": "Both other seats refuse a PROPOSE, so its changes were not applied.",
+    "seat-votes-unread": "A seat knows by its digest that it has the base of a PROPOSE, and does not read it.",
     "own-promise-is-late": "A leader's disk is slow to sync its promise, so it turns to two phases.",
     # Busy atomic keys
     "key-is-busy": "A leader begins to log the outcomes of a key.",

@@ -59,6 +59,27 @@ def test_only_a_replaceable_entry_serves_a_write():
     assert (digests.hits, digests.misses) == (2, 2)
 
 
+def test_an_expiry_lasts_until_the_next_note_of_its_key():
+    digests = Digests(1024, 7)
+    assert digests.expiry_of(KEYS[0]) is None
+    digests.note(KEYS[0], 5, True)
+    digests.mark_expiring(KEYS[0], 1000)
+    assert (digests.expiry_of(KEYS[0]), digests.get(KEYS[0])) == (1000, (5, True))
+    digests.note(KEYS[0], 6, True)
+    assert digests.expiry_of(KEYS[0]) == 0
+    digests.mark_expiring(KEYS[0])
+    assert digests.expiry_of(KEYS[0]) is None
+
+
+def test_a_key_that_is_dropped_frees_the_entry_of_its_expiry():
+    digests = Digests(1 << 16, 7)
+    for key in KEYS:
+        digests.note(key, 5, True)
+        digests.mark_expiring(key, 1000)
+        digests.forget(key)
+    assert digests.size == 128
+
+
 @pytest.mark.parametrize("count", [2_000, 120_000])
 def test_memory_grows_with_the_keys_and_nearly_all_are_kept(count):
     digests, keys = Digests(3 << 20, 7), [bytes(8) + b"%d" % number for number in range(count)]

@@ -5,7 +5,7 @@ from bisect import bisect_left
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.clock import from_ms
-from dynafast._ext.data.atomic import is_fenced_tombstone
+from dynafast._ext.data.atomic import holds_value, is_atomic_key, is_fenced_tombstone
 from dynafast._ext.data.merkle import MerkleTree
 from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.data.replica import Replica
@@ -67,7 +67,7 @@ def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> 
     Raises:
         ViolationError: ``digests-true``: an entry is not that of the stored record, or allows a write to replace it
             unread although it has hints, a dot of this start, or no value; or it does not tell whether the replaced
-            value expires.
+            value expires, or tells a wrong expiry of an atomic one.
     """
     digests = replica.hot.digests
     for key in sorted(keys - set(disk.staged)) if digests.size and not disk.tampered else ():
@@ -83,6 +83,8 @@ def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> 
         private = hinted_for(data) or issued_in(data) == replica.boot
         if replaceable and (private or not _is_described(record, expiring=digests.is_expiring(key))):
             raise ViolationError("digests-true", f"{name} would replace its record of {key[8:]!r} without reading it")
+        if replaceable and is_atomic_key(key) and not _is_described_atomic(record, digests.expiry_of(key)):
+            raise ViolationError("digests-true", f"{name} would vote on {key[8:]!r} with a wrong idea of its state")
 
 
 def _is_described(record: Record, *, expiring: bool) -> bool:
@@ -90,6 +92,11 @@ def _is_described(record: Record, *, expiring: bool) -> bool:
     if not expiring:
         return not any(record.expiries) and record.expiry() == NEVER
     return all(record.expiries) and all(value is not None for *_, value in record.versions)
+
+
+def _is_described_atomic(record: Record, expiry: int | None) -> bool:
+    """Whether a stand-in with a value and *expiry* is true to an atomic record. Without an expiry, there is none."""
+    return expiry is None or (holds_value(record) and list(record.expiries) == [expiry])
 
 
 def _has_true_pieces(replica: Replica, partition: int, records: dict[bytes, Record]) -> bool:

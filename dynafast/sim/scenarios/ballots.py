@@ -253,6 +253,18 @@ def change_at_a_stale_replica(cluster: ScenarioCluster) -> None:
     cluster.expect(_count(cluster, stale, NAME) == 6, "the change builds on the value of the majority")
 
 
+@shaped(cache_bytes=0, digest_bytes=1 << 20)
+def newer_state_behind_a_digest(cluster: ScenarioCluster) -> None:
+    """The same, where the seats have digest caches. Their digests are not that of the base, so they must read."""
+    one, two, stale = cluster.holders(KEY)
+    first, second = _ballot(cluster, 0), _ballot(cluster, 1)
+    for host in (one, two, stale):
+        _accept(cluster, host, first, b"1")
+    for host in (one, two):
+        _accept(cluster, host, second, b"5")
+    cluster.expect(_count(cluster, stale, NAME) == 6, "the change builds on the value of the majority")
+
+
 def proposal_before_its_promise(cluster: ScenarioCluster) -> None:
     """A leader has not synced its promise, so a power cut would undo it. No other seat may rely on it yet."""
     leader, *others = cluster.holders(KEY)
