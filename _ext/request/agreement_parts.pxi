@@ -66,6 +66,7 @@ cdef class Promise:
 
 
 @cython.final
+@cython.freelist(256)
 cdef class Queue:
     """The `ChangeRequest`s of one key, in the order of their arrival."""
 
@@ -122,3 +123,8 @@ cdef class Queue:
     cdef list take_all(self):
         taken, self.batch, self.waiting = self.batch + self.waiting, [], []
         return taken
+
+
+# All idle agreements share this queue, which stays empty. A node keeps thousands of them, and their own queues and
+# lists would set off Python's garbage collector again and again.
+cdef Queue _NO_REQUESTS = Queue.__new__(Queue)

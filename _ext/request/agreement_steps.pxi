@@ -279,3 +279,7 @@ cdef class AgreementPause(NodeOperation):
     cdef int expired(self) except -1:
         self.agreement.check_step(self)
         return self.agreement.advance()
+
+
+pool(Prepare)
+pool(Accept)
