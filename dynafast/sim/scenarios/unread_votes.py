@@ -59,10 +59,11 @@ def atomic_ttl_shortened_unread(cluster: DigestCluster) -> None:
 
 @shaped(nodes=3, digest_bytes=128)
 def digests_of_many_atomic_keys(cluster: DigestCluster) -> None:
-    """Atomic values with a TTL compete for a tiny digest cache, and are deleted. Each entry is true at every step."""
+    """Atomic values with and without a TTL compete for a tiny digest cache, and some go. Each entry stays true."""
     host = cluster.hosts[0]
     for number in range(20):
         cluster.change(host, b"key-%d" % number, "set", b"value", ttl=HOUR_MS)
+        cluster.change(host, b"permanent-%d" % number, "set", b"value")
         cluster.sim.check_derived()
     for number in range(20):
         cluster.change(host, b"key-%d" % number, "delete")
