@@ -83,7 +83,7 @@ cdef inline uint32_t *_generations(Digests digests) noexcept:
 
 
 cdef inline Known *_find_or_add(Digests digests, uint64_t tag) noexcept:
-    """Return the entry for *tag*, which the caller must fill in; NULL if there is no memory. A new one has the tag 0."""
+    """Return the entry with *tag*, or else an empty one that the caller must fill in. NULL: there is no memory."""
     cdef Table *table = digests._table(tag)
     cdef Known *entry = _find(table, tag)
     if entry != NULL:

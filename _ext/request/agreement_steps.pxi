@@ -5,6 +5,7 @@ from libc.stdint cimport uint32_t
 
 from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
 from dynafast._ext.data.record cimport put_record
+from dynafast._ext.pools cimport pool
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.counting cimport Votes, add_vote, begin_votes, count_votes, reaches
 from dynafast._ext.request.quorum cimport ASKED, FAILED
