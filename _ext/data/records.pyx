@@ -7,7 +7,6 @@ hint. Everything treats a record that does not count as absent, and it is delete
 May not: write. A write must also update hints and Merkle trees, which the subclass `Replica` does.
 """
 
-from dynafast._ext.data.atomic import holds_value
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Family, partition_range
 
@@ -19,7 +18,7 @@ from libc.string cimport memset
 
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport store_be
-from dynafast._ext.data.atomic cimport is_atomic
+from dynafast._ext.data.atomic cimport is_atomic, is_decided
 from dynafast._ext.data.cache cimport unpack, unpacked
 from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.data.record cimport borrow_stored, gc_due, load_stored, put_stored, write_name
@@ -63,6 +62,11 @@ cdef bint _digest_tells_all(Record record, const Local *local, uint64_t boot) no
     return local.hint_count == 0 and local.boot != boot and (is_lasting(record) or _is_expiring(record))
 
 
+cdef inline bint _is_accepted_value(Record record) noexcept:
+    """Whether an expiring atomic record has a value, and no later promise. A tombstone expires when it is written."""
+    return is_decided(record) and record.dots[0].expiry > record.dots[0].time
+
+
 cdef int _note_digest(Records records, bytes object_key, Record record, const Local *local) except -1:
     """Enter a stored record into the digest cache.
 
@@ -73,7 +77,7 @@ cdef int _note_digest(Records records, bytes object_key, Record record, const Lo
     cdef bint is_expiring = _is_expiring(record)
     cdef uint64_t expiry = 0
     if is_expiring and is_atomic(object_key):
-        is_replaceable = is_replaceable and holds_value(record)
+        is_replaceable = is_replaceable and _is_accepted_value(record)
         expiry = record.expiry()
     records.hot.digests.note(object_key, record.hash(), is_replaceable)
     if is_expiring:

@@ -3,8 +3,6 @@
 # They do what an `AtomicRead` or an `Agreement` would do there, without the bookkeeping of a ballot. Whatever has to
 # wait for memory or for other requests on the key is left to those.
 
-from dynafast._ext.wire.resp import RespConnection
-
 from dynafast._ext.data.atomic cimport STEPS, accepted, is_decided, promise_of, promised, register_of, with_register
 from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport vote
@@ -15,6 +13,10 @@ from dynafast._ext.wire.gate cimport COUNTED_SIZE, charge_response
 
 cdef inline bint _is_alone(RequestTable table, Py_ssize_t partition) except -1:
     return count_bits(table.view.mine(partition)) >= table.view.replicas and len(table.view.holders[partition]) == 1
+
+
+cdef inline bint _is_redis(Connection conn) noexcept:
+    return type(conn) is not Connection     # `RespConnection` is its only subclass
 
 
 cdef inline bint _is_unsynced(RequestTable table, bytes object_key) except -1:
@@ -143,8 +145,8 @@ cdef class LoneRequest(LocalAttempt):
         ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
         if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
             return False
-        # Only this node knows the write id of a Redis command. Any other client may send its change again.
-        self.change.is_last_try = type(self.client) is RespConnection
+        # A native client may send its change again. A Redis client cannot, since only this node knows the write id.
+        self.change.is_last_try = _is_redis(self.client)
         after = apply_change(self, register.ended(now, max(now, epoch + 1)), now, epoch, None)
         if after is register and is_decided(held):
             self.deliver(register)
