@@ -12,7 +12,7 @@ from tests.sources import ROOT
 RETIRED = [
     (r"(un)?answer(s|ed|ing)?", "response, respond", 427),
     (r"questions?", "request", 2),
-    (r"under way", "in flight", 23),
+    (r"under way", "in flight", 22),
     (r"folders?", "directory", 246),
     (r"damage[ds]?", "corrupt", 30),
     (r"processors?", "core, CPU", 8),

@@ -43,3 +43,11 @@ class Caller:
         writes: Sequence[tuple[bytes, bytes | None, bytes | None]],
         options: dict[str, object],
     ) -> Batch[W]: ...
+    def _writing_items[W: Written](
+        self,
+        result: type[W],
+        head: bytes,
+        rows: list[tuple[bytes, bytes | None]],
+        value: bytes | None,
+        options: dict[str, object],
+    ) -> Batch[W]: ...

@@ -5,10 +5,11 @@ May not: touch a socket, a clock or a random source other than those of the core
 
 from dynafast.errors import DynafastError
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.protocol.limits import ITEM_WRITES_MAX_COUNT
 
 from dynafast._ext.client.arguments cimport as_key, as_seconds, as_value, check_context
 from dynafast._ext.client.core cimport check_timeout
-from dynafast._ext.client.exchange cimport Batch
+from dynafast._ext.client.exchange cimport Batch, PagedBatch, takes_pages
 from dynafast._ext.client.messages cimport CHANGE, GET, ID_SIZE, PUT, Done, Request
 from dynafast._ext.keys cimport item_key
 
@@ -90,6 +91,22 @@ cdef class Caller:
                 exchanges.append(error)
             at += ID_SIZE
         return Batch(self._core, exchanges)
+
+    def _writing_items(self, type result, bytes head not None, list rows not None, value, dict options not None):
+        """Do as `_writing_all` for deletes or touches of items, but send a page of them in each request.
+
+        *rows* has the name and the context of each item, and no name twice. Their keys begin with *head*.
+        """
+        cdef list exchanges = []
+        cdef list page
+        if not takes_pages(self._core):
+            return self._writing_all(result, [(head + name, value, context) for name, context in rows], options)
+        for start in range(0, len(rows), ITEM_WRITES_MAX_COUNT):
+            page = rows[start:start + ITEM_WRITES_MAX_COUNT]
+            name, context = page.pop(0)
+            own_options = options | {"more": page} if page else options
+            exchanges.append(self._writing(result, head + name, value, context, own_options, None))
+        return PagedBatch(self._core, exchanges)
 
     def _changing(self, key, str action, argument, dict options, id=None):
         """Begin a change of an atomic key, or with the action ``get`` a read. *id*: as for `_writing`."""

@@ -144,3 +144,14 @@ cdef class Batch(Steps):
     cdef Py_ssize_t left            # how many have not ended
 
     cdef int end(self, Py_ssize_t i, response) except -1
+
+
+# ---- exchange_pages.pxi
+
+@cython.final
+cdef class PagedBatch(Batch):
+    cdef dict results               # the place of a page in flight -> the type of the results of its items
+    cdef bint has_new_exchange      # an item has left its page during the present pass over the exchanges
+
+
+cdef bint takes_pages(Core core) except -1

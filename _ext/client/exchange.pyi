@@ -8,7 +8,7 @@ from dynafast._ext.client.link import Ticket
 from dynafast._ext.client.messages import Request, Response
 from dynafast.errors import DynafastError
 
-__all__ = ["Batch", "Exchange", "Steps", "Wait", "advance", "has_silent_home"]
+__all__ = ["Batch", "Exchange", "PagedBatch", "Steps", "Wait", "advance", "has_silent_home"]
 
 ALWAYS_LISTED: tuple[str, ...]
 
@@ -45,9 +45,13 @@ class Exchange[A: Response](Steps[A]):
         sloppy_range: bool = False,
     ) -> None: ...
 
-@final
+@disjoint_base
 class Batch[A: Response](Steps[list[A | DynafastError]]):
     def __init__(self, core: Core, exchanges: Sequence[Exchange[A] | DynafastError]) -> None: ...
+
+@final
+class PagedBatch[A: Response](Batch[A]):
+    def __init__(self, core: Core, exchanges: Sequence[Exchange[A]]) -> None: ...
 
 def has_silent_home(core: Core, key: bytes) -> bool: ...
 def advance[S, T](steps: Generator[S, Any, T] | Steps[T]) -> S | Wait | T: ...

@@ -13,7 +13,7 @@ No node applies a change of an atomic key after its deadline. The client reports
 next request about that key *settles* the change: whatever has not taken effect by then never will.
 
 An `Exchange` has three parts: a `Choice` picks the nodes, a `Race` hedges the request, and a `Degradation` lowers the
-quorums that no node can reach.
+quorums that no node can reach. A `PagedBatch` writes many items with few requests.
 
 May not: touch a socket, a clock or a random source; wait.
 """
@@ -63,7 +63,7 @@ cdef int _RANGE = Op.RANGE
 cdef frozenset _READS = frozenset([op for op in Op if op.right is Level.READ])
 cdef double _FOREVER = float("inf")
 
-__all__ = ["Batch", "Exchange", "Steps", "Wait", "advance", "has_silent_home"]
+__all__ = ["Batch", "Exchange", "PagedBatch", "Steps", "Wait", "advance", "has_silent_home"]
 
 include "exchange_choice.pxi"
 include "exchange_race.pxi"
@@ -433,7 +433,7 @@ cdef class Exchange(Steps):
             return False                # only a further retry can tell the outcome
         if ticket.response is not None:
             if isinstance(ticket.response, self.request.result):
-                if self.request.op == PUT and (self.unknown is not None or self.request.repeat):
+                if _was_repeated(self) and isinstance(ticket.response, Written):
                     _check_stamp(self, ticket.response)
                 if self.hedgeable:
                     self.core.hedging.responded(self.address, took_s)
@@ -619,6 +619,9 @@ cdef class Batch(Steps):
         return 0
 
 
+include "exchange_pages.pxi"        # last, since it derives from `Batch`
+
+
 def has_silent_home(Core core not None, bytes key not None):
     """Whether an update of *key* would have to wait: its home is silent, but no other node has taken over yet."""
     cdef str home = core.first(key)
@@ -637,6 +640,11 @@ def advance(steps):
     result = <object>next
     Py_DECREF(result)                   # it was handed over, and `result` has a reference of its own
     return result
+
+
+cdef inline bint _was_repeated(Exchange exchange) noexcept:
+    """Whether another copy of a write may have taken effect, or may still do so."""
+    return exchange.unknown is not None or exchange.request.repeat
 
 
 cdef inline bint _may_hedge(Exchange exchange) except -1:

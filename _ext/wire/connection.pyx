@@ -132,6 +132,11 @@ cdef class Connection(MemoryAccount):
         return True
 
     @property
+    def notices_hangup(self):
+        """Whether a request that waits is dropped if its caller hangs up. Only then may a node stamp it: see `cancel`."""
+        return True
+
+    @property
     def unfinished(self):
         """Whether more input must come soon: the HELLO is missing, or a frame or a message in parts is incomplete."""
         return not self.full and (self.role_code == NEW or self.role_code == DIALLING or _in_message(self))
@@ -391,8 +396,8 @@ cdef class Connection(MemoryAccount):
         put_uint(out, op)
         put_uint(out, id)
         put_raw(out, rest.at, rest.end - rest.at)
-        self.settle()
-        return self.send_message(id, out.data, out.size)
+        self.send_message(id, out.data, out.size)
+        return self.settle()
 
     cdef int refuse(self, uint64_t id, object code, object message, object details) except -1:
         cdef Buffer body = Buffer()
@@ -415,6 +420,9 @@ cdef class Connection(MemoryAccount):
             except RequestError as error:
                 self.fail(id, error.code, str(error), error.details)
         return True
+
+
+include "connection_pages.pxi"      # the writes of many items in one PUT; last, since it derives from `Connection`
 
 
 # ---- input

@@ -29,7 +29,7 @@ cdef bint _read_quorum(Cursor *c, int *value, Problem *why) noexcept:
     return _read_small(c, 1, _SEATS_MAX, value) or _bad(why, b"options r, w, pr, pw and dw must be integers in 1..9")
 
 
-cdef bint _read_option(Cursor *c, int op, Options *to, Problem *why) noexcept:
+cdef bint _read_option(Cursor *c, int op, Options *to, Cursor *more, Problem *why) noexcept:
     cdef uint64_t size
     cdef const uint8_t *name
     if not read_expect(c, TEXT, &size) or size > <uint64_t>(c.end - c.at):
@@ -48,7 +48,9 @@ cdef bint _read_option(Cursor *c, int op, Options *to, Problem *why) noexcept:
         return True
     if _is(name, size, b"repeat"):
         return read_bool(c, &to.retry) or _bad(why, b"option repeat must be a boolean")
-    return _read_put_option(c, name, size, to, why) if op == PUT else _read_get_option(c, name, size, to, why)
+    if op == PUT:
+        return _read_put_option(c, name, size, to, more, why)
+    return _read_get_option(c, name, size, to, why)
 
 
 cdef bint _read_get_option(Cursor *c, const uint8_t *name, uint64_t size, Options *to, Problem *why) noexcept:
@@ -61,7 +63,9 @@ cdef bint _read_get_option(Cursor *c, const uint8_t *name, uint64_t size, Option
     return _bad(why, b"unknown option")
 
 
-cdef bint _read_put_option(Cursor *c, const uint8_t *name, uint64_t size, Options *to, Problem *why) noexcept:
+cdef bint _read_put_option(
+    Cursor *c, const uint8_t *name, uint64_t size, Options *to, Cursor *more, Problem *why
+) noexcept:
     if _is(name, size, b"w"):
         return _read_quorum(c, &to.need, why)
     if _is(name, size, b"pw"):
@@ -83,11 +87,13 @@ cdef bint _read_put_option(Cursor *c, const uint8_t *name, uint64_t size, Option
         return (read_uint(c, &to.rank) and to.rank >> 63 == 0) or _bad(why, b"option rank must be a timestamp")
     if _is(name, size, b"home"):
         return _read_small(c, 1, 2, &to.home_hop) or _bad(why, b"option home must be 1 or 2")
+    if _is(name, size, b"more"):
+        return _read_more(c, more, why)
     return _bad(why, b"unknown option")
 
 
-cdef bint _read_options(Cursor *c, int op, Options *to, Problem *why) noexcept:
-    """Read the last field of a GET or a PUT."""
+cdef bint _read_options(Cursor *c, int op, Options *to, Cursor *more, Problem *why) noexcept:
+    """Read the last field of a GET or a PUT. If a PUT has the option ``more``, let *more* span its value."""
     cdef uint64_t pairs
     memset(to, 0, sizeof(Options))
     to.timeout_ms = DEFAULT_TIMEOUT_MS
@@ -95,7 +101,7 @@ cdef bint _read_options(Cursor *c, int op, Options *to, Problem *why) noexcept:
         if not read_expect(c, MAP, &pairs):
             return _bad(why, b"options must be a map or null")
         for _ in range(pairs):
-            if not _read_option(c, op, to, why):
+            if not _read_option(c, op, to, more, why):
                 return False
     if c.at != c.end:
         return _malformed(op, why)

@@ -33,7 +33,7 @@ cdef bint _parse_get(Connection conn, Cursor *c, uint64_t id, Problem *why) exce
     cdef const uint8_t *key
     cdef Py_ssize_t size
     cdef Options options
-    if not _read_key(c, &key, &size, why) or not _read_options(c, GET, &options, why):
+    if not _read_key(c, &key, &size, why) or not _read_options(c, GET, &options, NULL, why):
         return False
     options.timeout_ms = _admit_within(conn, id, options.timeout_ms)
     if options.timeout_ms:
@@ -48,6 +48,7 @@ cdef bint _parse_put(Connection conn, Cursor *c, uint64_t id, Problem *why) exce
     cdef const uint8_t *write_id
     cdef Py_ssize_t key_size, size = 0, context_size = 0, id_size
     cdef Options options
+    cdef Cursor more = Cursor(NULL, NULL)
     if not _read_key(c, &key, &key_size, why):
         return False
     if not read_null(c) and not read_bytes(c, &value, &size):
@@ -60,21 +61,28 @@ cdef bint _parse_put(Connection conn, Cursor *c, uint64_t id, Problem *why) exce
         return _reject(why, b"bad-context", b"invalid context: it is too long")
     if not read_bytes(c, &write_id, &id_size) or id_size != ID_SIZE:
         return _bad(why, b"the write id must be a byte string of 16 bytes")
-    if not _read_options(c, PUT, &options, why):
+    if not _read_options(c, PUT, &options, &more, why):
         return False
     if value == NULL and context == NULL and not options.overwrite:
         return _bad(why, b"a delete needs the context of a get")
     if options.touch and (value == NULL or context == NULL):
         return _bad(why, b"option touch needs the value and the context of a get")
+    if more.at != NULL:
+        return _parse_page(
+            conn, id, _copy(key, key_size), _copy_or_none(value, size), _copy_or_none(context, context_size),
+            write_id, &options, &more, why,
+        )
     options.timeout_ms = _admit_within(conn, id, options.timeout_ms)
     if options.timeout_ms:
         conn.handler.put(
-            conn, id, _copy(key, key_size),
-            None if value == NULL else _copy(value, size),
-            None if context == NULL else _copy(context, context_size),
+            conn, id, _copy(key, key_size), _copy_or_none(value, size), _copy_or_none(context, context_size),
             write_id, &options,
         )
     return True
+
+
+cdef inline bytes _copy_or_none(const uint8_t *data, Py_ssize_t size):
+    return None if data == NULL else _copy(data, size)
 
 
 cdef bint _parse_fetch(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:

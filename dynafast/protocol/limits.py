@@ -4,6 +4,7 @@ KEY_MAX = 4096
 ITEM_KEY_MAX = KEY_MAX - 8  # what `item_key` returns; an atomic item is stored with 8 more bytes
 RANGE_MAX = 4 * 1024 * 1024  # names and values after which a page of a range ends
 RANGE_MAX_COUNT = 1000  # items in a page of a range
+ITEM_WRITES_MAX_COUNT = 128  # items that one PUT deletes or touches; a node begins them all in one turn
 AHEAD_MAX_COUNT = 128  # further keys of which a range asks whether they are empty
 VALUE_MAX = 8 * 1024 * 1024
 FRAME_MAX = 16 * 1024 * 1024  # the CBOR item, without the four bytes of length

@@ -10,6 +10,10 @@ PROBES = {
     "replica-reports-unknown-write": "A replica has a write that went through another coordinator.",
     "stamp-is-stale": "A stamp is so old that a swept floor may lie above it.",
     "stamp-lags-system-clock": "A stamp lags behind the system clock of a node whose time is not verified.",
+    # Pages of items
+    "items-are-written-by-page": "One PUT deletes or touches several items.",
+    "item-continues-alone": "An item of a page has failed, and gets an exchange of its own.",
+    "item-of-repeated-page-is-retried": "An item has failed while another copy of its page may have taken effect.",
     # The outcome of an atomic change
     "retry-finds-outcome": "A state lists the change that is sent again.",
     "retry-finds-refusal": "It lists that change as refused.",

@@ -202,6 +202,22 @@ def delete(stage, name):
 
 
 @pytest.mark.parametrize("fault", [FROZEN, CUT_FROM_PEERS, CUT_FROM_CLIENTS, KILLED])
+@pytest.mark.parametrize("verb", ["delete", "touch"])
+def test_a_page_of_writes_passes_a_home_that_fails_after_its_read(fault, verb):
+    stage = Stage()
+    items = Items(KEY, atomic=False)
+    stage.user.call(lambda call: call.put_items(items, [(b"a", b"v"), (b"b", b"v")], {}))
+    listed = stage.user.call(lambda call: call._contexts_page(items, None)).items
+    stage.strike(fault, items.head)
+    if verb == "delete":
+        assert stage.took_ms(lambda call: call._remove(items, listed, {}, None)) < 300
+    else:
+        assert stage.took_ms(lambda call: call._touch_all(items, listed, {"ttl": 60_000})) < 300
+    left = stage.user.call(lambda call: call.range_page(items, None)).items
+    assert [found.expires is not None for _, found in left] == ([] if verb == "delete" else [True, True])
+
+
+@pytest.mark.parametrize("fault", [FROZEN, CUT_FROM_PEERS, CUT_FROM_CLIENTS, KILLED])
 def test_the_first_increment_after_a_delete_counts_once(fault):
     stage = Stage()
     series = Series(KEY, tuning=LASTING)

@@ -77,9 +77,9 @@ def test_clients_count_renew_and_delete_ranges_and_notice_a_renewal_that_writes_
     result = next(run for run in runs() if run.outcomes.keys() >= {"count ok", "renew ok", "delete range ok"})
     assert result.violation is None
 
-    def rewrite(call, contexts, options, _timeout):
-        yield from call._writing_all(PutResult, [(key, b"", context) for key, context in contexts.items()], options)
-        return set(contexts)
+    def rewrite(call, items, listed, options):
+        yield from call._writing_items(PutResult, items.head, listed, b"", options)
+        return [True] * len(listed)
 
     monkeypatch.setattr(Call, "_touch_all", rewrite)
     assert any(str(run.violation).startswith("touch-holds:") for run in runs())

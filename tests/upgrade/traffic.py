@@ -81,6 +81,9 @@ def shop(client: dynafast.Client, turn: int) -> None:
     cart[b"milk"], cart[b"tea"] = b"1", b"%d" % turn
     del cart[b"milk"]
     assert dict(cart.items()) == {b"tea": b"%d" % turn}, f"a cart is wrong in turn {turn}"
+    offers = client.sorted_map(OWN + b"offers", overwrite=bool(turn % 2))
+    offers.put_many(dict.fromkeys([b"jam", b"rice", b"salt"], b"1"), overwrite=True)
+    assert (offers.renew(3600), offers.clear(), offers.count()) == (3, 3, 0), f"a map is wrong in turn {turn}"
     assert client.touch(session, 7200) is not None, f"{session!r} is lost"
     client.delete(session)
     assert not client.get(session), f"{session!r} is back"

@@ -24,7 +24,7 @@ from dynafast.text.advice import without_degrade
 JANITOR_ITEMS = ATOMIC_PREFIX + item_key(JANITOR_KEY, b"")
 
 NAMES_MAX = ITEM_KEY_MAX - len(item_key(b"", b""))  # bytes of a key and the name of an item together
-PAGE_WRITE_SIZE = WRITES_COUNT * WRITE_SIZE  # for the client's `Limiter`, of a call that deletes or renews a page
+PAGE_WRITE_SIZE = RANGE_MAX_COUNT * WRITE_SIZE  # for the client's `Limiter`, of a call that deletes or renews a page
 
 
 class Items:
@@ -123,7 +123,9 @@ class ItemCalls(BulkCalls, ScanCalls):
         The writes that follow carry these contexts. If a node chose the items instead, a copy of its request that
         arrives late, as at a frozen node, would delete what was written after the call had returned.
         """
-        page = yield from self._range(items, cursor, "contexts", limit=WRITES_COUNT, **bounds)
+        # Each atomic item needs a request of its own, and all of them share one timeout.
+        limit = WRITES_COUNT if items.atomic else RANGE_MAX_COUNT
+        page = yield from self._range(items, cursor, "contexts", limit=limit, **bounds)
         try:
             return Page([(name, context) for name, _, context in page.rows], page.cursor)
         except TypeError, ValueError:
@@ -294,6 +296,7 @@ class ItemCalls(BulkCalls, ScanCalls):
             return
         if not self._may_write(names, failed):
             return
+        names = list(dict.fromkeys(names))
         removals: list[tuple[bytes, bytes | None]] = [(item, None) for item in names]
         if not items.atomic:
 
@@ -367,31 +370,28 @@ class ItemCalls(BulkCalls, ScanCalls):
         options["ttl"] = ttl_ms(ttl)
         self._check_may_write()
         listed, cursor = yield from self._contexts_page(items, cursor, timeout=timeout, **reads)
-        names = {items.head + item: item for item, _ in listed}
-        if not items.atomic:
-            contexts = {items.head + item: context for item, context in listed}
-            touched = yield from self._touch_all(contexts, options, timeout)
-            return Page([(item, key in touched) for key, item in names.items()], cursor)
+        names = [item for item, _ in listed]
         self._renew_limit(timeout)
+        if not items.atomic:
+            touched = yield from self._touch_all(items, listed, options)
+            return Page(list(zip(names, touched, strict=True)), cursor)
         changed: list[Any] = yield from self._together(
-            self._changing, [(key, "expire", None, options) for key in names]
+            self._changing, [(items.head + item, "expire", None, options) for item in names]
         )
         _raise_first(changed)
-        outcomes = zip(names.values(), changed, strict=True)
+        outcomes = zip(names, changed, strict=True)
         return Page([(item, True) for item, done in outcomes if self._changed_to(done)[0]], cursor)
 
     def _touch_all(
-        self, contexts: dict[bytes, bytes | None], options: dict[str, object], timeout: float | timedelta | None
-    ) -> Generator[Step, Any, set[bytes]]:
-        """Touch those keys that nobody has written since their contexts were read, and return them."""
+        self, items: Items, listed: list[tuple[bytes, bytes | None]], options: dict[str, object]
+    ) -> Generator[Step, Any, list[bool]]:
+        """Touch the items that nobody has written since their contexts were read. Return for each whether it was."""
         options = options | {"only": True, "touch": True}
         # A touch must have a value, but no node stores it.
-        writes = [(key, b"", context) for key, context in contexts.items()]
-        self._renew_limit(timeout)
-        written = yield from self._writing_all(PutResult, writes, options)
+        written = yield from self._writing_items(PutResult, items.head, listed, b"", options)
         errors = [result for result in written if isinstance(result, DynafastError)]
         _raise_first(error for error in errors if getattr(error, "code", None) != "conflict")
-        return {key for key, result in zip(contexts, written, strict=True) if isinstance(result, PutResult)}
+        return [isinstance(result, PutResult) for result in written]
 
     def clear_page(
         self,
@@ -432,7 +432,7 @@ class ItemCalls(BulkCalls, ScanCalls):
     def _remove(
         self,
         items: Items,
-        removals: Sequence[tuple[bytes, bytes | None]],
+        removals: list[tuple[bytes, bytes | None]],
         options: dict[str, object],
         timeout: float | timedelta | None,
     ) -> Generator[Step, Any, list[Any]]:
@@ -447,8 +447,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         if items.atomic:
             return (yield from self._together(delete_atomic, removals))
         # These items have been read, so their names are valid.
-        writes = [(items.head + item, None, context) for item, context in removals]
-        return (yield from self._writing_all(PutResult, writes, options))
+        return (yield from self._writing_items(PutResult, items.head, removals, None, options))
 
 
 class RangeReader:

@@ -182,8 +182,8 @@ class AsyncBaseMap[Found: (GetResult, AtomicValue)](AsyncOperators[bytes, bytes,
     async def renew(self, ttl: float | timedelta | None = None, **options: Unpack[RenewOptions]) -> int:
         """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed.
 
-        Each item is renewed as by `touch`, or by `expire` if it is atomic, so no write or delete is undone. The
-        requests are pipelined. After an error, some items are renewed already: call it again.
+        Each item is renewed as by `touch`, or by `expire` if it is atomic, so no write or delete is undone.
+        After an error, some items are renewed already: call it again.
         """
         return await self._renew(ttl, options, self._renew_item)
 

@@ -181,8 +181,8 @@ class BaseMap[Found: (GetResult, AtomicValue)](Operators[bytes, bytes, bytes | s
     def renew(self, ttl: float | timedelta | None = None, **options: Unpack[RenewOptions]) -> int:
         """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed.
 
-        Each item is renewed as by `touch`, or by `expire` if it is atomic, so no write or delete is undone. The
-        requests are pipelined. After an error, some items are renewed already: call it again.
+        Each item is renewed as by `touch`, or by `expire` if it is atomic, so no write or delete is undone.
+        After an error, some items are renewed already: call it again.
         """
         return self._renew(ttl, options, self._renew_item)
 

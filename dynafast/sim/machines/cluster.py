@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 
 from dynafast._ext.clock import from_ms
-from dynafast._ext.keys import position_of
+from dynafast._ext.keys import item_start, position_of
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Status, partition_at
@@ -21,7 +21,7 @@ from dynafast.sim.machines.traffic import Traffic
 from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.options import Options
 from dynafast.sim.workloads.collections import COMMANDS
-from dynafast.sim.workloads.ranges import key_of
+from dynafast.sim.workloads.ranges import ITEMS_COUNT, key_of
 from dynafast.storage.interface import Family
 
 LIVENESS_NS = 120 * SECOND  # after the faults have ended, everything must converge within this time
@@ -85,6 +85,11 @@ class SimulatedCluster:
             )
             for number in range(options.keys)
         ]
+        if options.habits.whole_ranges and choices == list(Kind) and not options.tour:
+            # A client deletes or renews only items of one kind together, so a key needs several of those for a page.
+            for number, history in enumerate(self.histories):
+                if item_start(history.key):
+                    history.kind = (Kind.SESSION, Kind.CART)[(world.seed + number // ITEMS_COUNT) % 2]
         self._by_object_key: dict[bytes, KeyHistory] = {}
         self.atomics: list[AtomicHistory] = []
         self.guarded: dict[bytes, None] = {}  # the atomic keys in use: no fault destroys their last copy

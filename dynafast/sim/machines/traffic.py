@@ -1,12 +1,13 @@
 """Shows listeners each request that a node receives, and the response that it sends."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any, Protocol
 
 from dynafast._ext.codec import FrameReader, loads
+from dynafast._ext.keys import item_start
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
@@ -98,16 +99,16 @@ class Traffic:
             return
         for message in self._readers[end.number].feed(data):
             if message[1]:  # a HELLO and the notice of a shutdown have the id 0
-                request = self._take_request(end, message)
-                for listener in self._listeners[request.op]:
-                    listener.responded(request, message)
+                for request, response in _by_item(self._take_request(end, message), message):
+                    for listener in self._listeners[request.op]:
+                        listener.responded(request, response)
 
     def _take_request(self, end: End, response: list[Any]) -> Served:
         """Remove the oldest request that a response can belong to, and return it."""
         key = end.number, response[1]
         requests = self._in_flight.get(key, [])
         for index, request in enumerate(requests):
-            if response[0] in _RESPONSES[request.op]:
+            if response[0] in ((Op.OK, Op.ERROR) if _is_page(request) else _RESPONSES[request.op]):
                 del requests[index]
                 if not requests:
                     del self._in_flight[key]
@@ -120,6 +121,27 @@ class Traffic:
             if request.arrived_ns <= by_ns and request.end.open:
                 return f"{request.host.name} has not responded to a {request.op.name}"
         return None
+
+
+def single_puts(fields: Sequence[Any], options: dict[str, Any] | None) -> list[list[Any]]:
+    """Return the fields of a put for each key of a PUT, which may have the option ``more``."""
+    key, value, context, write_id = fields
+    own_options = options and {name: option for name, option in options.items() if name != "more"}
+    head = key[: item_start(key)]
+    rows = [(key, context), *((head + name, seen) for name, seen in (options or {}).get("more", ()))]
+    return [[key, value, context, write_id, own_options] for key, context in rows]
+
+
+def _is_page(request: Served) -> bool:
+    return request.op is Op.PUT and "more" in (request.fields[-1] or ())
+
+
+def _by_item(request: Served, response: list[Any]) -> list[tuple[Served, list[Any]]]:
+    """Return a request with its response. A page of writes becomes the put of each item, so all checks apply to it."""
+    if not _is_page(request) or response[0] != Op.OK:
+        return [(request, response)]
+    puts = single_puts(request.fields[:-1], request.fields[-1])
+    return [(replace(request, fields=puts[one[1]]), one) for one in FrameReader().feed(response[2])]
 
 
 def ops_in(data: bytes) -> Iterator[Op]:

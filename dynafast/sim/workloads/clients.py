@@ -8,13 +8,14 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from dynafast._ext.client.exchange import Wait
 from dynafast._ext.client.messages import Request
 from dynafast._ext.keys import item_start, split_item
 from dynafast.client.calls import Call, CallSteps, Step
 from dynafast.client.calls.items import Items
 from dynafast.client.calls.scan import Segment
 from dynafast.client.results import GetResult, Page, PutResult, Receipt, Version
-from dynafast.errors import DynafastError, RefusedError, RequestError, WriteUncertainError
+from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses, invariants, judge
@@ -23,6 +24,7 @@ from dynafast.sim.checks.clocks import offset_of
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.traffic import single_puts
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.options import Habits
 from dynafast.sim.workloads.collections import MEMBERS, members_of, transaction
@@ -33,6 +35,9 @@ TOUR_NS = 500 * MS  # how often a tour moves on by one key
 LULL_POLL_NS = 100 * MS
 SCAN_TRIES = 20  # pages of one scan that may fail
 RANGING = 0.25  # share of the visits to an item that read a range around it instead
+PAUSING = 0.5  # share of the deletes and renewals of a range that pause between their read and their writes
+# Faults seldom hit a page of writes. So in a run with one of these faults, half of the pages lose their connection.
+BREAKING_FAULTS = frozenset({"reset", "kill"})
 ABANDONED = 0.5  # share of the atomic strings whose last value has a TTL, so that GC must agree on its expiry
 FAILED_PAUSE_NS = 200 * MS  # the longest pause after a verb that failed
 BRIEF_S = (None, 1, 3, 8, 8)  # times to live in runs in which values end
@@ -49,6 +54,7 @@ class _ToldCall(Call):
         super().__init__(client.core, client, _union)
         self.client, self.history, self.shown = client, history, shown
         self._has_written = self._is_touch = False
+        self._began_ns = 0  # of the write in flight
 
     def delete_checked(self, **options: Any) -> Generator[Step, Any]:
         """Delete the key without a context, and check that this is written, whatever its read has found."""
@@ -81,28 +87,40 @@ class _ToldCall(Call):
         options: dict[str, object],
         id: bytes | None,
     ) -> Generator[Step, Any, PutResult]:
-        self._has_written, began_ns = True, self.client.now
+        self.announce_write(value, options)
+        try:
+            result = yield from super()._writing(kind, key, value, context, options, id)
+        except DynafastError as error:
+            self.report_write(error, options)
+            raise
+        self.report_write(result, options)
+        return result
+
+    def announce_write(self, value: bytes | None, options: dict[str, object]) -> None:
+        """Have the history told of a write or a touch as soon as the library draws its id."""
+        self._has_written = True
+        self._began_ns = self.client.now
         ttl_ns = int(options.get("ttl", 0)) * MS  # type: ignore[call-overload]
         if options.get("touch"):
-            self.client.beginning = partial(self.history.begin_touch, basis=self.shown, ttl_ns=ttl_ns)
-            result = yield from super()._writing(kind, key, value, context, options, id)
-            strict = self._is_strict(Op.PUT, options, result.receipt, began_ns)
-            self.history.acknowledge_touch(self.shown, strict=strict)
-            return result
+            self.client.beginning[self.history.key] = partial(self.history.begin_touch, basis=self.shown, ttl_ns=ttl_ns)
+            return
         if self._is_touch:
             raise ViolationError("touch-holds", "a touch is about to write a version", self.history)
         begin = partial(
             self.history.begin_write, value=value, basis=self.shown, ttl_ns=ttl_ns, region=self.client.region
         )
-        self.client.beginning = partial(begin, overwrite=bool(options.get("overwrite")))
-        try:
-            result = yield from super()._writing(kind, key, value, context, options, id)
-        except DynafastError as error:
-            self.client.end_write(self.history, error)
-            raise
-        strict = self._is_strict(Op.PUT, options, result.receipt, began_ns)
-        self.client.acknowledge(self.history, result, options, strict=strict)
-        return result
+        self.client.beginning[self.history.key] = partial(begin, overwrite=bool(options.get("overwrite")))
+
+    def report_write(self, outcome: PutResult | DynafastError, options: dict[str, object]) -> None:
+        """Tell the history how that write or touch has ended."""
+        if isinstance(outcome, DynafastError):
+            self.client.end_write(self.history, outcome)
+            return
+        strict = self._is_strict(Op.PUT, options, outcome.receipt, self._began_ns)
+        if options.get("touch"):
+            self.history.acknowledge_touch(self.shown, strict=strict)
+        else:
+            self.client.acknowledge(self.history, outcome, options, strict=strict)
 
     def _is_strict(self, op: Op, options: dict[str, object], receipt: Receipt, began_ns: int) -> bool:
         """Check that a response has met the options of its request, and return whether it is strict."""
@@ -118,7 +136,7 @@ class _RangeCall(Call):
     """A call that renews or deletes a page of items, and reports each write to the history of its item.
 
     A history needs the versions that a context stands for. So this call changes only the items for which the client
-    has been *shown* the same context, and it writes them one after the other.
+    has been *shown* the same context. They fit into one request, and so have one write id.
     """
 
     def __init__(self, client: Client, shown: dict[bytes, tuple[KeyHistory, Shown]]) -> None:
@@ -130,29 +148,32 @@ class _RangeCall(Call):
         self, items: Items, cursor: bytes | None, **bounds: Any
     ) -> Generator[Step, Any, Page[tuple[bytes, bytes | None]]]:
         rows, cursor = yield from super()._contexts_page(items, cursor, **bounds)
+        # A program can be paused here, so that other clients write the items meanwhile.
+        if self._client._wishes.random() < PAUSING:
+            yield Wait(self.after(self._client._pause() / SECOND), None)
         return Page([row for row in rows if self._was_shown(items.wire_key(row[0]), row[1])], cursor)
 
     def _was_shown(self, key: bytes, context: bytes | None) -> bool:
         return key in self._shown and self._shown[key][1].context == context
 
-    def _writing_all(  # type: ignore[override]
+    def _writing_items(  # type: ignore[override]
         self,
         kind: type[PutResult],
-        writes: Sequence[tuple[bytes, bytes | None, bytes | None]],
+        head: bytes,
+        rows: list[tuple[bytes, bytes | None]],
+        value: bytes | None,
         options: dict[str, object],
     ) -> Generator[Step, Any, list[PutResult | DynafastError]]:
-        results: list[PutResult | DynafastError] = []
-        for key, value, context in writes:
-            if not self._was_shown(key, context):
-                results.append(RefusedError("it has changed since it was shown", code="conflict"))
-                continue
-            call = _ToldCall(self._client, *self._shown[key])
+        calls = [_ToldCall(self._client, *self._shown[head + name]) for name, _ in rows]
+        for call in calls:
             call._is_touch = value is not None
-            try:
-                results.append((yield from call._writing(kind, key, value, context, options, None)))
-            except DynafastError as error:
-                results.append(error)
-        return results
+            call.announce_write(value, options)
+        if len(rows) > 1:
+            self._client.maybe_disconnect_soon()
+        outcomes = yield from super()._writing_items(kind, head, rows, value, options)
+        for call, outcome in zip(calls, outcomes, strict=True):
+            call.report_write(outcome, options)
+        return outcomes
 
 
 class Client(Program):
@@ -166,9 +187,10 @@ class Client(Program):
         super().__init__(sim, name, timeout_ms=habits.timeout_ms, region=region)
         self._rng: Random = sim.world.random(f"client/{name}")
         self._wishes: Random = sim.world.random(f"wishes/{name}")
-        self.beginning: Callable[..., Write | None] | None = None  # reports the write or touch that gets the next id
-        self._request: Request | None = None  # the last that was sent
-        self._write: Write | None = None  # the write under way
+        # By key: what reports the write or touch that gets the next id, the write in flight, and its last request.
+        self.beginning: dict[bytes, Callable[..., Write | None]] = {}
+        self._writes: dict[bytes, Write] = {}
+        self._requests: dict[bytes, Request] = {}
         self._keys = keys
         self._habits = habits
         self._replicas, self._tour = sim.facts.replicas, sim.options.tour
@@ -354,17 +376,28 @@ class Client(Program):
         shown = {one.key: (one, self.stale[one.key]) for one in alike}
         call = _RangeCall(self, shown)
         choice = self._wishes.random()
+        quorums = self._options(Op.PUT)
         if history.kind is Kind.SESSION and choice < 0.4:
             # A history follows a touch by the expiries that a read has shown. The response to a put shows none.
             call = _RangeCall(self, {key: pair for key, pair in shown.items() if pair[1].expiries})
             ttl = self._session_ttl() * (1 + self._wishes.random())
-            yield from self._try("renew", call.renew_page(items, None, ttl=ttl))
+            yield from self._try("renew", call.renew_page(items, None, ttl=ttl, **quorums))
         elif history.kind in (Kind.SESSION, Kind.CART) and choice < 0.7:
             overwrite = history.kind is Kind.SESSION
-            steps = call.delete_page(items, None, start=read.start, stop=read.stop, overwrite=overwrite)
+            steps = call.delete_page(items, None, start=read.start, stop=read.stop, overwrite=overwrite, **quorums)
             yield from self._try("delete range", steps)
         else:
             yield from self._count_item(items, history)
+
+    def maybe_disconnect_soon(self) -> None:
+        """Close all connections while the next request is in flight, as an interrupted call of another thread does."""
+
+        def disconnect() -> None:
+            self.core.disconnect("a call was interrupted")
+            self._perform_effects()
+
+        if not BREAKING_FAULTS.isdisjoint(self._sim.options.weights) and self._wishes.random() < 0.5:
+            self._world.after(self._wishes.randrange(1, MS), disconnect)
 
     def _count_item(self, items: Items, history: KeyHistory) -> Script[None]:
         """Count a range that can hold only one item, so that the number tells whether a listing would show it."""
@@ -556,20 +589,24 @@ class Client(Program):
 
     def id_drawn(self, id: bytes) -> None:
         """Report a write once the library has drawn its id: from now on it may take effect."""
-        begin, self.beginning = self.beginning, None
-        if begin is not None and (write := begin(id, client=self.name)) is not None:
-            self._write, self._expiring = write, write if write.ttl_ns else None
+        for key, begin in self.beginning.items():
+            if (write := begin(id, client=self.name)) is not None:
+                self._writes[key] = write
+                self._expiring = write if write.ttl_ns else None
+        self.beginning.clear()
 
     def sending(self, request: Request, address: str) -> None:
         """Report the time of the library, from which a TTL counts. Before its first HELLO, any node may set it."""
-        if request.op == Op.PUT:
-            self._request = request
-            if self._write is not None:
-                self._write.sent_to.append(address)
-                self._write.rank = request.rank
-                self._write.resent = request.repeat
-                self._write.sent = request.first_sent or self.core.time
-                self._write.first_stamp = self._write.first_stamp or self._write.sent
+        for key, *_ in single_puts(request.fields, request.options) if request.op == Op.PUT else ():
+            if (write := self._writes.get(key)) is not None:
+                if self._requests.get(key, request).repeat and not request.repeat:
+                    raise ViolationError("requests-are-valid", "an item of a retried page is sent as a first attempt")
+                self._requests[key] = request
+                write.sent_to.append(address)
+                write.rank = request.rank
+                write.resent = request.repeat
+                write.sent = request.first_sent or self.core.time
+                write.first_stamp = write.first_stamp or write.sent
         if self._expiring is not None:
             time = self.core.time
             offset_ns = offset_of(time, self.now) if time else self._sim.clocks.lowest(0)
@@ -577,19 +614,24 @@ class Client(Program):
 
     def end_write(self, history: KeyHistory, error: DynafastError) -> None:
         """Report a write that was not answered with ok."""
-        write, self._write, self.beginning, self._expiring = self._write, None, None, None
+        write = self._writes.pop(history.key, None)
+        request = self._requests.pop(history.key, None)
+        self.beginning.clear()
+        self._expiring = None
         if write is not None:
-            if write.sent_to and self._request is not None:
-                write.rank = self._request.rank
+            if request is not None:
+                write.rank = request.rank
             history.end_write(write, _named(error), unsure=isinstance(error, WriteUncertainError))
 
     def acknowledge(self, history: KeyHistory, result: PutResult, options: dict[str, Any], *, strict: bool) -> None:
         """Report a write that has succeeded."""
-        write, self._write, self._expiring = self._write, None, None
-        if write is None or self._request is None:
+        write = self._writes.pop(history.key, None)
+        request = self._requests.pop(history.key, None)
+        self._expiring = None
+        if write is None or request is None:
             raise AssertionError("a write that never began was acknowledged")
-        write.sent, write.told = self._request.first_sent, self.core.time
-        write.rank = self._request.rank
+        write.sent, write.told = request.first_sent, self.core.time
+        write.rank = request.rank
         write.quorum = options.get("w", self._sim.options.w)
         write.responded = result.receipt.replicas
         judge.acknowledge(history, write, result.dot, result.time, strict=strict)
