@@ -2,6 +2,7 @@
 
 import math
 import re
+from contextlib import suppress
 from fractions import Fraction
 
 from dynafast._ext.data.values import CommandError, integer
@@ -43,7 +44,10 @@ def double(word: bytes, problem: str = NOT_FLOAT, *, lenient: bool = False) -> f
         elif _INFINITE.fullmatch(word):
             return float(word)
         elif _HEX.fullmatch(word) and len(word) < 20:
-            return float.fromhex(word.decode())
+            with suppress(OverflowError):
+                return float.fromhex(word.decode())
+            if lenient:
+                return -math.inf if word.startswith(b"-") else math.inf
     raise CommandError(problem)
 
 
