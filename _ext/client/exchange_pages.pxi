@@ -2,7 +2,7 @@
 #
 # The page is retried and hedged as one put. Its response has the usual response for each item. An item that has failed
 # then continues in an exchange of its own, with the write id and the timestamp of the page. So it ends as it would have
-# if it had been sent alone.
+# if it had been sent alone, except that its first retry needs no pause.
 
 from libc.stdint cimport uint64_t
 
@@ -90,6 +90,11 @@ cdef list _outcomes_of_page(Exchange page, type result, response):
     return outcomes
 
 
+cdef bint _is_beyond_page(error) except -1:
+    """Whether a node has left an item alone only because those before it were large. It is not to blame for that."""
+    return isinstance(error, OverloadedError) and error.details.get("retry_after_ms") == 0
+
+
 cdef list _read_page(Done response, type result, Py_ssize_t count):
     """Return the *result* or the RequestError of each item, in their order. Raises PeerProtocolError."""
     cdef Request single = Request(PUT, result=result)
@@ -148,7 +153,7 @@ cdef Exchange _single(Exchange page, type result, Py_ssize_t index, error):
         reached("item-of-repeated-page-is-retried")
         single.failure = page.unknown or RequestTimeoutError("another node has not responded to a copy of the write")
         single.lose_track()
-    elif error is not None:
+    elif error is not None and not _is_beyond_page(error):
         reached("item-continues-alone")
         single.address = page.address
         single.choice.tried.append(page.address)

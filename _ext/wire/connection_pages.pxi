@@ -102,9 +102,11 @@ cdef class _ItemWrites(Connection):
         self.client.admitted += len(keys)
         self.handler.budget.charge(self.client, len(keys))
         for i in range(len(keys)):
-            # A connection would stop parsing here, since its large values have used up their memory.
+            # A connection would stop parsing here, since its large values have used up their memory. That is no
+            # overload of the node, so it counts as no error, and the client may send the item again at once.
             if self.client.crowded():
-                self.fail(i, "overloaded", "earlier requests hold too much memory, and nothing was done")
+                self.refuse(i, "overloaded", "earlier requests hold too much memory", {"retry_after_ms": 0})
+                self.settle()
             else:
                 self.handler.put(self, i, keys[i], value, contexts[i], write_id, options)
         return 0

@@ -70,6 +70,14 @@ def test_an_item_that_fails_continues_as_a_single_put_would():
     assert (milk[6]["time"], milk[6].get("repeat")) == (page[6]["time"], True)
 
 
+def test_an_item_behind_large_ones_is_sent_again_without_a_pause():
+    world = world_with({b"tea": ("overloaded", {"retry_after_ms": 0})})
+    before = world.now
+    assert kinds(remove(world)) == [PutResult] * 3
+    assert [is_page(put) for put in world[0].requests(PUT)] == [True, False]
+    assert world.now - before < 0.01
+
+
 @pytest.mark.parametrize("is_retry", [False, True])
 def test_a_node_of_the_last_release_gets_the_items_of_a_page_that_it_has_refused(is_retry):
     world = world_with()

@@ -87,6 +87,7 @@ def test_a_page_of_large_values_stops_where_a_pipeline_would():
     pipe = Cluster(1, replicas=1, r=1, w=1).client(0)
     rows = filled(pipe, [b"%d" % number for number in range(6)], value=bytes(5 << 20))
     assert outcomes(pipe.ask(Op.PUT, *fields(pipe, rows, b"", **TOUCH))) == ["done"] * 4 + ["overloaded"] * 2
+    assert not pipe.member.node.coordinator.shown_metrics()["errors"]
     assert_idle(pipe)
 
 
