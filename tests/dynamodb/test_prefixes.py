@@ -139,6 +139,7 @@ def test_a_map_of_the_empty_key_changes_its_own_items_but_no_definition(client):
         lambda: own.put("cart", "mine"),
         lambda: own.put("cart", "mine", if_version=definition.version),
         lambda: own.update("cart", lambda _: "mine"),
+        lambda: own.put("shelf", definition.value),
         lambda: own.expire("cart", 1),
         lambda: own.delete("cart"),
         lambda: own.pop("cart"),

@@ -65,8 +65,14 @@ class AtomicCalls(BaseCalls):
         Only its value tells that. So the item is read first, and changed only if it still has that version.
         """
         self._limit(timeout)
+        if isinstance(argument, bytes) and is_stored_by_gateways(CATALOG_KEY, argument):
+            raise RefusedError(
+                "under the empty key, this value would be the definition of a DynamoDB table: use another key",
+                code="wrong-type",
+            )
         while True:
-            found = atomic_value(*(yield from self.change(key, "get", None, {}, timeout=None))[:3])
+            # No limit refuses a read for update, as none may refuse a delete.
+            found = atomic_value(*(yield from self.get_for_update(key, timeout=None))[:3])
             if is_stored_by_gateways(CATALOG_KEY, found.value or b""):
                 raise RefusedError(
                     "this item of the empty key is the definition of a DynamoDB table: use another key or name",

@@ -14,7 +14,16 @@ from dynafast.client.calls.bulk import WRITE_SIZE, BulkCalls, key_batches, note_
 from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult, marked_page
-from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError, UnavailableError
+from dynafast.errors import (
+    BadRequestError,
+    DynafastError,
+    NotReachedError,
+    PeerProtocolError,
+    RequestTimeoutError,
+    TooLargeError,
+    UnavailableError,
+    WriteUncertainError,
+)
 from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
 from dynafast.protocol.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
 from dynafast.protocol.tables import CATALOG_KEY, JANITOR_KEY, is_stored_by_gateways
@@ -265,7 +274,10 @@ class ItemCalls(BulkCalls, ScanCalls):
         options: dict[str, object],
         timeout: float | timedelta | None,
     ) -> Generator[Step, Any, list[Any]]:
-        """Return the result or the error of `change_beside_catalog` for each pair of a name and an argument."""
+        """Return the result or the error of `change_beside_catalog` for each pair of a name and an argument.
+
+        Once a change has used up its timeout, the others are not tried. Each would take as long.
+        """
         results: list[Any] = []
         for item, argument in changes:
             self._renew_limit(timeout)
@@ -274,6 +286,10 @@ class ItemCalls(BulkCalls, ScanCalls):
                     check_value(argument)
                 key = items.wire_key(item)
                 results.append((yield from self.change_beside_catalog(key, action, argument, options, timeout=None)))
+            except (NotReachedError, RequestTimeoutError, UnavailableError, WriteUncertainError) as error:
+                results.append(error)
+                untried = NotReachedError(f"this item was not tried, because an earlier one failed: {error}")
+                return results + [untried] * (len(changes) - len(results))
             except DynafastError as error:
                 results.append(error)
         return results
