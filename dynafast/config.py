@@ -241,7 +241,10 @@ OPTIONS = {
         f"{MEMORY_DEFAULT_MIB}, or less under a cgroup limit",
     ),
     "cache": Option(
-        _cache, "MIB", "Size of the record cache, in MiB; without --memory, the budget adapts.", "half of --memory"
+        _cache,
+        "MIB",
+        "Size of the record cache, in MiB; without --memory, the budget adapts.",
+        "half of --memory, or more on a small store",
     ),
     "background_limit": Option(
         _percent, "PERCENT", "Largest share of the node's time for streaming, repair and scans, even when it is idle."

@@ -431,18 +431,19 @@ cdef class HotRecords:
         """Compact a queue that is mostly dead, and drop records until the others fit into the capacity."""
         cdef Queue *small = &self.queues[<int>SMALL]
         cdef Queue *main = &self.queues[<int>MAIN]
-        cdef int queue, recycled = 0
+        cdef int queue, recycled = 0, compacted = 0
         for queue in range(2):
             if 2 * self.queues[queue].dead > self.queues[queue].size + self.segment_size:
                 self._recycle(queue, KEEP_ALL)
         while small.size + main.size > max(0, _queues_capacity(self)):
-            recycled += 1
             # A record that grows moves, and leaves a dead item. Moving others costs less than reading them again.
-            if recycled <= PATIENCE and main.dead > main.size // DEAD_SHARE:
+            if compacted < PATIENCE and main.dead > main.size // DEAD_SHARE:
                 self._recycle(MAIN, KEEP_ALL)
+                compacted += 1
                 continue
             queue = SMALL if small.size > self.capacity // SMALL_SHARE or main.oldest == NULL else MAIN
-            self._recycle(queue, KEEP_USED if recycled <= PATIENCE else KEEP_NONE)
+            self._recycle(queue, KEEP_USED if recycled < PATIENCE else KEEP_NONE)
+            recycled += 1
             self.overflowed = True
 
     # ---- for Python

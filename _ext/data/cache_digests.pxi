@@ -1,4 +1,4 @@
-# Part of cache.pyx: the digest cache, which remembers in 16 bytes for each key which record this node has.
+# Part of cache.pyx: the digest cache, which remembers in 16 or 32 bytes for each key which record this node has.
 
 cdef enum:
     WAYS = 8                        # entries of a bucket, any of which a key may take

@@ -36,7 +36,7 @@ class Budget:
 
     Attributes:
         total: the whole budget.
-        record_cache: its share for the record cache. RocksDB gets the rest.
+        record_cache: its share for the record cache. RocksDB gets the rest, and may lend some of it.
         disk: the store's share of the size of its disk, or None. On a small disk, memtables and files are smaller, so
             that a flush or a compaction fits into the reserve (`dynafast.storage.reserve`).
         memtable_scale: see `staggered`.

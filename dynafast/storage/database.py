@@ -244,9 +244,9 @@ class Database(Committer):
             return time.monotonic() - began
         return 0.0
 
-    def _fit_indexes(self, size: int) -> None:
-        """Partition the indexes of new SST files once those of a store of *size* bytes outgrow the block cache."""
-        if not self._partitioned and not indexes_fit(self.budget, self.number("estimate-num-keys"), size):
+    def _fit_indexes(self, keys: int, size: int) -> None:
+        """Partition the indexes of new SST files once those of *keys* in *size* bytes outgrow the block cache."""
+        if not self._partitioned and not indexes_fit(self.budget.block_cache, keys, size):
             self._partitioned = True
             try:
                 self._objects.set_options(PARTITIONED_INDEXES)

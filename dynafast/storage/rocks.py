@@ -259,8 +259,9 @@ class RocksStore(Database):
                 self._ticked = self.sequence, self.accepted_bytes, self._watched
                 backlog = self.backlog()
                 self.throttle.adjust(backlog.pressure)
-                self._fit_indexes(backlog.size)
-                self._loan.store_size = backlog.size
+                keys = self.number("estimate-num-keys")
+                self._fit_indexes(keys, backlog.size)
+                self._loan.note_store(keys, backlog.size)
 
     def record_cache_capacity(self, used: int) -> int:
         """Return how many bytes the record cache may have, if it has *used* now. Call this after each `tick`."""

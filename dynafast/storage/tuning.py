@@ -25,10 +25,10 @@ _BLOB_SIZE_MIN = 4096  # smaller values stay in the tables: docs/internals/rocks
 PARTITIONED_INDEXES = {"block_based_table_factory": "{index_type=kTwoLevelIndexSearch;partition_filters=true}"}
 
 
-def indexes_fit(budget: Budget, keys: int, size: int) -> bool:
-    """Return whether the whole indexes and filters of *keys* in SST files of *size* bytes fit half the block cache."""
+def indexes_fit(cache_size: int, keys: int, size: int) -> bool:
+    """Return whether the whole indexes and filters of *keys* in SST files of *size* bytes fit half a block cache."""
     filters = keys * 11 // 4  # with 10 bits for a key, and as many for its position
-    return filters + size // 100 < budget.block_cache // 2
+    return filters + size // 100 < cache_size // 2
 
 
 def database_options(budget: Budget) -> Options:

@@ -1,5 +1,7 @@
 """The memory that the record cache borrows from the block cache."""
 
+import pytest
+
 from dynafast.storage.budget import MIB, Budget, plan
 from dynafast.storage.loan import REPAID_MAX, CacheLoan
 from dynafast.storage.rocks import RocksStore
@@ -40,11 +42,12 @@ def test_only_what_the_block_cache_has_freed_is_lent():
     assert BUDGET.record_cache < grown(loan, blocks) == BUDGET.record_cache + BUDGET.block_cache - blocks.usage
 
 
-def test_a_store_that_has_grown_gets_the_loan_back_in_steps():
+@pytest.mark.parametrize(("keys", "size"), [(10**6, 3 * BUDGET.total), (15 * 10**6, BUDGET.total)])
+def test_a_store_that_has_grown_gets_the_loan_back_in_steps(keys, size):
     loan, blocks = CacheLoan(BUDGET), Blocks(0)
     capacity = grown(loan, blocks)
     assert capacity == BUDGET.record_cache + BUDGET.block_cache // 2
-    loan.store_size = 3 * BUDGET.total
+    loan.note_store(keys, size)
     for _ in range(100):
         before, capacity = capacity, loan.adjust(blocks, used=capacity)
         assert before - REPAID_MAX <= capacity
