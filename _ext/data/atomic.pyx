@@ -102,7 +102,7 @@ cdef class Register:
         collection: whether the value is an encoded collection of Redis clients.
         end: the hybrid time at which the value ends; 0: never.
         version: the hybrid time of the last change. Each change gets a later one.
-        forgotten: the time of the newest change that `changes` does not list any more.
+        forgotten: the time of the newest change that `changes` has listed, and does not list any more.
         fence: the highest fencing number that came with a change.
         changes: the last changes, the oldest first: name of the write, the time at which it was done, result. That time
             is the version after the change. If the change did nothing, it is only a time; if it was refused, that plus

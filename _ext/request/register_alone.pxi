@@ -15,16 +15,12 @@ cdef inline bint _is_alone(RequestTable table, Py_ssize_t partition) except -1:
     return count_bits(table.view.mine(partition)) >= table.view.replicas and len(table.view.holders[partition]) == 1
 
 
-cdef inline bint _is_redis(Connection conn) noexcept:
-    return type(conn) is not Connection     # `RespConnection` is its only subclass
-
-
 cdef inline bint _is_unsynced(RequestTable table, bytes object_key) except -1:
     return table.replica.unsynced and object_key in table.replica.unsynced
 
 
 cdef class LoneReader(Outcome):
-    """Serves reads from the record cache, without a request. A read that it cannot serve has left no trace."""
+    """Serves reads from the record cache, without a request. A read that it cannot serve has not been counted."""
 
     def __init__(self, Proposer proposer not None):
         self.proposer = proposer
@@ -146,7 +142,7 @@ cdef class LoneRequest(LocalAttempt):
         if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
             return False
         # A native client may send its change again. A Redis client cannot, since only this node knows the write id.
-        self.change.is_last_try = _is_redis(self.client)
+        self.change.is_last_try = self.change.is_own and not self.client.fails_over
         after = apply_change(self, register.ended(now, max(now, epoch + 1)), now, epoch, None)
         if after is register and is_decided(held):
             self.deliver(register)

@@ -1,5 +1,5 @@
-# Part of resp.pyx: the commands that need no Python code at the client's node. Each is one operation on one key, or the
-# same operation on each of several keys. The command table names them. Malformed ones are left to it, for the error.
+# Part of resp.pyx: the commands that need no `Procedure`. Each is one operation on one key, or the same operation on
+# each of several keys. The command table names them. Malformed ones are left to it, for the error.
 #
 # A read makes no request if the node has the state of its key at hand. Most reads of collections are direct only then,
 # since the reply to a request would need a `ReplyBudget`.

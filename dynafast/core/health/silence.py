@@ -13,8 +13,9 @@ reason, such as its disk, since that does not delay a PING.
 A call of several steps may visit one node after the other, and must not wait for the same peer at each. So the node
 that finds a peer silent tells the others. They still check for themselves, but count the wait that is already over.
 
-A mistake costs little, since silence only changes which replica a request goes to first. The peer still gets its copies
-of all writes, no fallback stands in for it, and it remains the home of its updates.
+A mistake costs little, since silence only changes which replica a request goes to first, and how long a read searches
+beyond its quorum for a missing item. The peer still gets its copies of all writes, no fallback stands in for it, and it
+remains the home of its updates.
 """
 
 from dataclasses import dataclass
