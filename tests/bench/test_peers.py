@@ -29,7 +29,7 @@ def test_ratios_name_what_is_measured() -> None:
         named = getattr(ratio, side)
         assert named.measure in measured[named.system].measures, ratio
         assert named.field in FIELDS, ratio
-    assert sum(ratio.target is not None for ratio in ratios(KEYS, sizes)) == 24
+    assert sum(ratio.target is not None for ratio in ratios(KEYS, sizes)) == 25
 
 
 def test_a_group_has_one_client_and_syncs_each_write_or_none() -> None:
