@@ -13,7 +13,7 @@ EVENT = re.compile(r"[a-z]+(\.[a-z_-]+)+")
 # The functions whose texts are for operators.
 WARNINGS = {
     "dynafast/core/cluster/placement.py": {"place", "_hosts", "_heavy_hosts", "_heavy_zones"},
-    "dynafast/core/health/alarms.py": {"sentences"},
+    "dynafast/core/health/alarms.py": {"sentences", "_about_refused_members"},
     "dynafast/cli/inspect.py": {"_warnings"},
     "dynafast/web/sentences.py": {"_bad", "_waiting", "_work"},
     "dynafast/text/hosts.py": {"shared_address_warnings"},
@@ -60,7 +60,7 @@ def warnings() -> Iterator[str]:
                     yield from texts(node.value)
                 elif isinstance(node, ast.Call) and ast.unparse(node.func) == "warnings.append":
                     yield from texts(node.args[0])
-                elif isinstance(node, ast.AugAssign) and isinstance(node.value, ast.ListComp):
+                elif isinstance(node, ast.Assign | ast.AugAssign) and isinstance(node.value, ast.ListComp):
                     yield from texts(node.value.elt)
 
 
