@@ -14,7 +14,7 @@ cpdef enum:
 
 cdef enum:
     CHANGE_SIZE = 24
-    KEPT_MIN = 8                    # changes that a state lists, however old they are
+    KEPT_MIN = 8                    # changes that a state lists for as long as any sender may retry them
     KEPT_MAX = 64                   # changes that it lists while they are younger than KEPT_MS
     KEPT_MS = 5000                  # for so long, a change's client or leader may retry it
 

@@ -1,4 +1,4 @@
-"""The records that are used most, as their stored bytes. See ``_ext/data/cache.pyx``."""
+"""The records that are used most, as their packed bytes. See ``_ext/data/cache.pyx``."""
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 

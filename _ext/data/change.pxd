@@ -42,7 +42,7 @@ cdef class Change:
     cdef int64_t deadline_ns
     cdef bint is_own                # it came without a timestamp, so this node is its sender
     cdef uint64_t relay_id          # of the relay for which this node leads it; 0: there is none
-    cdef bint is_last_try           # no further try can follow this one, so `replies` need not be kept
+    cdef bint is_last_try           # no further try can follow this one, so its outcome need not be kept or listed
     cdef bint stays                 # no other node has taken it, so this one leads the agreement
     cdef void note_copy(self, Sender sender) noexcept
     cdef void retract_copy(self, Sender sender) noexcept
