@@ -51,6 +51,9 @@ $(VENV)/built-bench: $(VENV)/built $(BENCH_SOURCES)
 	@$(COMPILE)
 	@touch $@
 
+# uWSGI's build changes its environment while its threads start compilers, which then fail at times.
+$(VENV)/libraries: export CPUCOUNT = 1
+
 # Each installs the extra of that name in pyproject.toml.
 $(addprefix $(VENV)/,test bench libraries lint site): $(VENV)/%: $(VENV)/installed
 	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["$*"]) > $@-requires.txt
