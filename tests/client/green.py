@@ -29,7 +29,7 @@ def write_and_read(number: int) -> None:
 
 def time_out() -> None:
     try:
-        client.get(b"mute", timeout=0.3)
+        client.get(b"mute", timeout=1.5)  # which includes the first connection
     except dynafast.RequestTimeoutError:
         return
     raise AssertionError("no timeout")
