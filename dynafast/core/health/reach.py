@@ -55,7 +55,7 @@ class Reach(RequestHandler):
                     request.reply(waiter, waiter_id, bool(responses))
 
         ping = messages.Ping()
-        peers = _best_of_each_host(members)
+        peers = self._best_of_each_host(members)
         asks = [(partial(self.runner.call, peer, ping, PING_MS, fixed=True), hear) for peer in peers]
         gather(asks, until=lambda: bool(responses), done=respond)
 
@@ -86,11 +86,14 @@ class Reach(RequestHandler):
                 distances_ns.append(distance_ns)
         return min(distances_ns, default=0) > DISTANT_NS
 
+    def _best_of_each_host(self, members: list[Peer]) -> list[Peer]:
+        """Return the usable members that were heard last, on at most `HOSTS_ASKED` hosts.
 
-def _best_of_each_host(members: list[Peer]) -> list[Peer]:
-    """Return the usable members that were heard last, on at most `HOSTS_ASKED` hosts."""
-    best: dict[int, Peer] = {}
-    for peer in sorted(members, key=lambda peer: peer.heard_ns, reverse=True):
-        if peer.usable:
-            best.setdefault(peer.host, peer)
-    return list(best.values())[:HOSTS_ASKED]
+        Near members come first. A client takes a node for cut off before a distant one could respond.
+        """
+        distances_ns = self.cluster.distances_ns
+        best: dict[int, Peer] = {}
+        for peer in sorted(members, key=lambda peer: (distances_ns.get(peer.id, 0) > DISTANT_NS, -peer.heard_ns)):
+            if peer.usable:
+                best.setdefault(peer.host, peer)
+        return list(best.values())[:HOSTS_ASKED]
