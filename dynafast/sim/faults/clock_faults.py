@@ -82,10 +82,10 @@ def _lead_ms(cluster: ClusterState) -> int:
 
 
 def _wait_for_real_time(sim: SimulatedCluster) -> None:
-    """Wait, for at most a minute, until the steady time has caught up with the timestamps of all nodes."""
-    lead_ms = max(_lead_ms(host.node.cluster) for host in sim.hosts)
-    if lead_ms > 1000:
-        sim.world.run(sim.world.now + min(lead_ms, MAX_OFFSET_MS) * MS)
+    """Wait, for at most two minutes, until the steady time has caught up with the timestamps of all nodes."""
+    end_ns = sim.world.now + 2 * MAX_OFFSET_MS * MS
+    while sim.world.now < end_ns and (lead_ms := max(_lead_ms(host.node.cluster) for host in sim.hosts)) > 1000:
+        sim.world.run(min(end_ns, sim.world.now + lead_ms * MS))
 
 
 def check_recovered(sim: SimulatedCluster) -> None:
@@ -94,7 +94,6 @@ def check_recovered(sim: SimulatedCluster) -> None:
     Timestamps that a wrong clock has pushed ahead first get the minute that the guarantees allow them to stand still.
     Stored timestamps that were further ahead can be adopted meanwhile, and get their minute too.
     """
-    _wait_for_real_time(sim)
     _wait_for_real_time(sim)
     rng = sim.world.random(f"recovered/{sim.world.now}")
     keys = {host: b"recovered-" + rng.randbytes(8) for host in sim.hosts}
