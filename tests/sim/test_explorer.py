@@ -190,3 +190,9 @@ def test_a_retried_overwrite_may_lose_if_its_client_has_the_wrong_time():
     calls = "key B:put B>0 0>1 1~0 0~B wait:1000 F:overwrite,{} hedge:F F>1"
     assert [one.name for one in replay(Schedule.parse(calls.format("behind")))] == ["retried-overwrite"]
     assert replay(Schedule.parse(calls.format("r=2"))) == []
+
+
+def test_a_put_does_not_count_as_begun_with_the_hedged_one_before_it():
+    """The second put begins after B has expired, so it may replace B although a touch revives that."""
+    events = "B:overwrite,ttl_ms=300 B>0 C:touch C>0 D:put-twice hedge:D drop:D 0>2 0>2 2~0 2~0 0~C drop:C wait:290"
+    assert not replay(Schedule.parse(f"key {events}"))

@@ -108,7 +108,8 @@ class LibraryCall:
 class OrdinaryCall(LibraryCall):
     """A call on an ordinary key. Its requests are watched, since ``update`` and others do not return what they read."""
 
-    _tickets: tuple[Ticket, ...] = ()  # of the latest request, and of the copies that it races
+    _request: Request | None = None  # the latest
+    _tickets: tuple[Ticket, ...] = ()  # of that request, and of the copies that it races
     _left_behind: tuple[Ticket, ...] = ()  # on which earlier copies of the latest write may yet get their response
     _sent_ns = 0
     _write: TrialWrite | None = None  # the write that has no outcome yet
@@ -141,7 +142,9 @@ class OrdinaryCall(LibraryCall):
         """See `LibraryCall`."""
         self._note_response()
         self._left_behind += tuple(one.sequel for one in self._tickets if one.sequel is not None)
-        self._tickets = (*(one for one in self._tickets if one.owner is not None), ticket)
+        racing = [one for one in self._tickets if one.owner is not None] if request is self._request else []
+        self._request = request
+        self._tickets = (*racing, ticket)
         if len(self._tickets) == 1:  # else it is a hedge, and the first copy may still give the result
             self._sent_ns = self.scene.cluster.now_ns
         self.is_writing = request.op == Op.PUT
