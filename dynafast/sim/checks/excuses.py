@@ -52,8 +52,8 @@ class Excuse(Enum):
     LOST_DISK = "An acknowledged write survives as long as one of the W disks that hold it does."
     LOST_TAIL = "A node loses up to its last second."
     UNTOLD_REMOVAL = (
-        "Until a removed node is told, it may serve old values and acknowledge writes that are lost, but only with a"
-        " quorum of one, or if others have vouched for it."
+        "Until a removed node is told, it may serve old values and acknowledge writes, but only with a quorum of"
+        " one, or if others have vouched for it."
     )
     RECENT_COPY = (
         "A copy of a data directory that lacks only its node's last five seconds counts as a disk that has lost those"
