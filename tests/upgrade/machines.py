@@ -19,7 +19,7 @@ class Machines(ExitStack):
     Nodes dial the addresses that they have saved. So they listen in the loopback *network*, which no other test uses.
     """
 
-    def __init__(self, folder, network):
+    def __init__(self, folder, network, *, has_zones=False):
         super().__init__()
         authority = Authority.create(folder / "ca")
         self.tls = {"ca": str(authority.folder / "authority.crt"), "token": authority.token("tests", Level.ADMIN)}
@@ -28,6 +28,7 @@ class Machines(ExitStack):
             host = f"{network}.{number}"
             options = ["--listen", f"{host}:17411", "--resp", f"{host}:17511", "--host", name, "--memory", "64"]
             options += ["--certs", str(authority.node(name, [host]))]
+            options += ["--zone", f"zone-{name}"] if has_zones else []
             options += ["--partitions", "4"] if number == 1 else ["--join", f"{network}.1:17411"]
             self.all.append(Crew(folder, *options, name=name, workers=workers))
 

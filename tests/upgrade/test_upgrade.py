@@ -96,9 +96,9 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path) -> None:
         assert_all_went_well(load, client, old, new)
 
 
-def test_a_rolling_upgrade_and_its_rollback_with_workers_and_tls_fail_no_request(tmp_path):
+def test_a_rolling_upgrade_and_its_rollback_with_workers_zones_and_tls_fail_no_request(tmp_path):
     earlier = releases.build("0.6.0")
-    with Machines(tmp_path, "127.0.45") as machines:
+    with Machines(tmp_path, "127.0.45", has_zones=True) as machines:
         for machine in machines.all:
             machines.start(releases.command(earlier), machine)
         machines.wait_until_clean()
