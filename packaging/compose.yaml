@@ -18,6 +18,7 @@ x-node: &node
     start_interval: 1s
 
 # --trusted-network: whoever can connect to a node may use it. Only this machine reaches the network of these nodes.
+# DYNAFAST_HOST lets each container count as a machine. That is for a trial only, since they share one disk.
 # Every node has --join, so none creates a second cluster if it finds its volume empty.
 # DYNAFAST_AT is the node that `dynafast status` asks in a container. A removed node idles, so it is not restarted.
 services:
@@ -33,21 +34,21 @@ services:
     <<: *node
     command: [serve, --name, n1, --listen, "172.30.74.11:7411", --trusted-network,
               --join, "172.30.74.12:7411", --join, "172.30.74.13:7411"]
-    environment: { DYNAFAST_AT: "172.30.74.11:7411", DYNAFAST_IF_REMOVED: idle }
+    environment: { DYNAFAST_AT: "172.30.74.11:7411", DYNAFAST_HOST: n1, DYNAFAST_IF_REMOVED: idle }
     networks: { nodes: { ipv4_address: 172.30.74.11 } }
     volumes: ["n1:/data"]
   n2:
     <<: *node
     command: [serve, --name, n2, --listen, "172.30.74.12:7411", --trusted-network,
               --join, "172.30.74.11:7411", --join, "172.30.74.13:7411"]
-    environment: { DYNAFAST_AT: "172.30.74.12:7411", DYNAFAST_IF_REMOVED: idle }
+    environment: { DYNAFAST_AT: "172.30.74.12:7411", DYNAFAST_HOST: n2, DYNAFAST_IF_REMOVED: idle }
     networks: { nodes: { ipv4_address: 172.30.74.12 } }
     volumes: ["n2:/data"]
   n3:
     <<: *node
     command: [serve, --name, n3, --listen, "172.30.74.13:7411", --trusted-network,
               --join, "172.30.74.11:7411", --join, "172.30.74.12:7411"]
-    environment: { DYNAFAST_AT: "172.30.74.13:7411", DYNAFAST_IF_REMOVED: idle }
+    environment: { DYNAFAST_AT: "172.30.74.13:7411", DYNAFAST_HOST: n3, DYNAFAST_IF_REMOVED: idle }
     networks: { nodes: { ipv4_address: 172.30.74.13 } }
     volumes: ["n3:/data"]
 

@@ -98,6 +98,7 @@ class Dynafast(System):
         for machine in lab.machines:
             join = [] if machine is first else ["--join", f"{first.address}:7411"]
             where = ["--data", "data", "--name", machine.name, "--listen", f"{machine.address}:7411"]
+            where += ["--host", machine.name]
             if self.redis_flag:
                 where += [self.redis_flag, f"{machine.address}:6379"]
             if machine is first:

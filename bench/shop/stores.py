@@ -64,6 +64,7 @@ class Dynafast(Store):
     def start(self, zones: Sequence[str]) -> None:
         for number, (machine, address) in enumerate(zip(self.machines, self._addresses, strict=True)):
             options = ["--data", "data", "--name", machine.name, "--listen", address, "--trusted-network"]
+            options += ["--host", machine.name]
             options += ["--join", self._addresses[0]] if number else ["--partitions", "64"]  # few, for a quick start
             if zones:
                 options += ["--zone", zones[number]]

@@ -86,6 +86,16 @@ def test_a_delta_counts_until_its_base_is_replaced() -> None:
     assert identity.load_entries(store) == [removed]
 
 
+def test_a_delta_counts_for_a_release_that_drops_the_kernel_of_its_base() -> None:
+    store = MemoryStore()
+    batch = Batch()
+    later = entry(range(3, 105), version=7, kernel=b"kernel-1")
+    assert identity.put_delta(batch, entry(range(100), kernel=b"kernel-1"), later)
+    identity.put_entries(batch, [entry(range(100))])
+    store.write(batch)
+    assert identity.load_entries(store) == [later]
+
+
 @pytest.mark.parametrize(
     "later",
     [

@@ -1,4 +1,4 @@
-"""A new node does not become a second host at the address of another, unless it has named its host."""
+"""A new node does not become a second host at the address or on the kernel of another, unless it has named its host."""
 
 from dataclasses import replace
 
@@ -10,14 +10,15 @@ from tests.core.harness import Cluster, Pipe
 from tests.core.stories import run_ms
 
 MACHINE = "192.0.2.1"
+KERNEL = b"kernel-1"
 
 
-def seed_beside(*addresses):
+def seed_beside(*addresses, **fields):
     """Return the first node of a cluster whose other members, n1 and so on, have these addresses."""
     cluster = Cluster(1 + len(addresses))
     seed, *others = cluster.members
     moved = [
-        replace(other.node.cluster.own, address=address, version=other.node.cluster.own.version + 1)
+        replace(other.node.cluster.own, address=address, version=other.node.cluster.own.version + 1, **fields)
         for other, address in zip(others, addresses, strict=True)
     ]
     seed.node.cluster.learn(moved)
@@ -71,3 +72,65 @@ def test_of_two_nodes_that_start_together_on_a_new_machine_the_second_is_refused
     # The first one never arrives.
     run_ms(cluster, RESERVE_NS // 1_000_000 + 100)
     assert join(seed, f"{MACHINE}:2", "second")[0] == Op.OK
+
+
+def change(seed, name, **fields):
+    [entry] = [entry for entry in seed.node.cluster.members() if entry.name == name]
+    seed.node.cluster.learn([replace(entry, version=entry.version + 1, **fields)])
+
+
+def test_a_second_container_on_a_machine_is_refused_until_it_names_its_host():
+    seed = seed_beside(f"{MACHINE}:1", kernel=KERNEL)
+    code, message = join(seed, "192.0.2.2:1", kernel=KERNEL)[2:4]
+    assert code == "config-mismatch"
+    assert message.startswith("host n1 runs on the same kernel")
+    assert join(seed, "192.0.2.2:1", kernel=KERNEL, has_host=True)[0] == Op.OK
+
+
+def test_of_two_containers_that_start_together_the_second_is_refused():
+    [seed] = Cluster(1).members
+    assert join(seed, f"{MACHINE}:1", "first", kernel=KERNEL)[0] == Op.OK
+    assert "pass --host first." in join(seed, "192.0.2.2:1", "second", kernel=KERNEL)[3]
+
+
+@pytest.mark.parametrize(
+    ("kernel", "fields"),
+    [
+        pytest.param(KERNEL, {"kernel": b"kernel-2"}, id="another kernel"),
+        pytest.param(KERNEL, {}, id="a node of 0.6.0"),
+        pytest.param(b"", {"kernel": b""}, id="neither is known"),
+        pytest.param(KERNEL, {"kernel": KERNEL, "host": "n1"}, id="a further worker"),
+    ],
+)
+def test_a_container_that_adds_no_host_to_a_kernel_is_admitted(kernel, fields):
+    assert join(seed_beside(f"{MACHINE}:1", kernel=kernel), "192.0.2.2:1", **fields)[0] == Op.OK
+
+
+def test_a_replacement_that_keeps_its_address_may_not_move_to_the_kernel_of_another_host():
+    seed = seed_beside("n1.example:1", "n2.example:1")
+    change(seed, "n1", kernel=KERNEL)
+    assert join(seed, "n2.example:1", replace="n2", kernel=KERNEL)[2] == "config-mismatch"
+
+
+def test_a_worker_that_has_not_run_since_the_last_boot_can_be_replaced_beside_the_others():
+    seed = seed_beside(f"{MACHINE}:1", f"{MACHINE}:2", host="m1", kernel=b"earlier.")
+    change(seed, "n1", kernel=KERNEL)
+    assert join(seed, f"{MACHINE}:3", replace="n2", kernel=KERNEL)[2] == "alive"
+
+
+@pytest.mark.parametrize(
+    ("second", "expected"),
+    [
+        ({"address": "192.0.2.2:1"}, ["hosts n1, n2 share a kernel"]),
+        ({"address": f"{MACHINE}:2"}, [f"hosts n1, n2 share the address {MACHINE}"]),
+        ({"address": "192.0.2.2:1", "kernel": b"kernel-2"}, []),
+        ({"address": "192.0.2.2:1", "host": "n1"}, []),
+    ],
+)
+def test_status_warns_once_of_members_that_have_come_to_one_machine(second, expected):
+    seed = seed_beside(f"{MACHINE}:1", "192.0.2.9:1", kernel=KERNEL)
+    change(seed, "n2", **second)
+    client = Pipe(seed)
+    client.hello()
+    warnings = client.ask(Op.STATUS, None)[2]["cluster"]["warnings"]
+    assert [warning.partition(". If")[0] for warning in warnings if " share " in warning] == expected

@@ -16,6 +16,7 @@ WARNINGS = {
     "dynafast/core/health/alarms.py": {"sentences", "_about_refused_members"},
     "dynafast/cli/inspect.py": {"_warnings"},
     "dynafast/web/sentences.py": {"_bad", "_waiting", "_work"},
+    "dynafast/core/membership/shared_addresses.py": {"shared_kernel_warnings"},
     "dynafast/text/hosts.py": {"shared_address_warnings"},
 }
 

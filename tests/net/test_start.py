@@ -11,10 +11,11 @@ from dynafast.config import load
 from dynafast.core.cluster.compatibility import own_release
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import ConfigError, NotReachedError, RefusedError
-from dynafast.net.start import Start, begin
+from dynafast.net.start import Start, begin, create_cluster
 from dynafast.protocol import Op
 from dynafast.protocol.address import Address
 from dynafast.storage.memory import MemoryStore
+from dynafast.system import kernel
 
 FACTS = ClusterFacts(cluster=b"c" * 16, partitions=8, replicas=3, read_quorum=2, write_quorum=2)
 LETS_IN = [int(Op.OK), 1, {**FACTS.to_wire(), "round": 0, "entries": []}]
@@ -77,6 +78,27 @@ def test_a_seed_is_told_the_address_and_whether_the_user_has_chosen_the_host(fla
     joins = []
     enter(LETS_IN, joins=joins, **flags)
     assert [(join["address"], join["has_host"]) for join in joins] == [("127.0.0.1:1", "host" in flags)]
+
+
+def test_each_start_states_the_kernel_that_it_runs_on_unless_it_is_on_loopback(tmp_path, monkeypatch):
+    monkeypatch.setattr(kernel, "BOOT_ID", tmp_path / "boot_id")
+    settings = load({"data": str(tmp_path), "partitions": "4"}, environ={})
+    store = MemoryStore()
+
+    def stated(how=begin, host="node.invalid"):
+        return trio.run(partial(how, settings, store, name="n1", address=Address(host, 1))).own.kernel
+
+    kernel.BOOT_ID.write_text("first boot")
+    first = stated(create_cluster)
+    assert len(first) == 8
+    assert stated() == first
+    assert stated(host="127.0.0.1") == b""
+    kernel.BOOT_ID.write_text("second boot")
+    assert stated() not in (first, b"")
+    kernel.BOOT_ID.write_text("")
+    assert stated() == b""
+    kernel.BOOT_ID.unlink()
+    assert stated() == b""
 
 
 def test_a_refusal_that_every_seed_would_give_is_raised_at_once() -> None:

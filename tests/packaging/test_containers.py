@@ -84,6 +84,7 @@ def test_the_three_nodes_of_the_compose_file_become_one_cluster(tmp_path: Path) 
             assert service["command"][4] == service["environment"]["DYNAFAST_AT"]
             assert service["command"][4] == f"{service['networks']['nodes']['ipv4_address']}:7411"
             assert service["volumes"] == [f"{name}:{instruction('VOLUME')}"]
+            assert service["environment"]["DYNAFAST_HOST"] == name, "containers share a kernel"
             nodes.enter_context(running(words, {"DYNAFAST_DATA": str(tmp_path / name)}, tmp_path / f"{name}.log"))
         for service in SERVICES.values():
             at = {"DYNAFAST_AT": placed(service["environment"]["DYNAFAST_AT"])}

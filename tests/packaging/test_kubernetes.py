@@ -1,5 +1,6 @@
 """The Kubernetes manifests and their guide, as far as they can be tried without Kubernetes: see `kubelet`."""
 
+import copy
 import json
 import re
 import shlex
@@ -154,6 +155,19 @@ def cluster(objects: dict[str, Json], tmp_path_factory: pytest.TempPathFactory) 
         assert "Traceback" not in logs
     finally:
         kubelet.close()
+
+
+def test_a_further_pod_on_one_machine_is_refused_unless_it_names_its_host(
+    cluster: Installed, objects: dict[str, Json]
+) -> None:
+    """The pods of this file have different addresses and share a kernel, as containers do."""
+    nodes = copy.deepcopy(objects[NODES])
+    (container,) = nodes["spec"]["template"]["spec"]["containers"]
+    container["env"] = [each for each in container["env"] if each["name"] != "DYNAFAST_HOST"]
+    pod = Pod(cluster.kubelet, nodes, "dynafast-9", next(cluster.kubelet.addresses))
+    cluster.kubelet.pods.append(pod)
+    assert "host dynafast-0 runs on the same kernel" in pod.failure()
+    cluster.settle()
 
 
 def test_a_rolling_restart_waits_until_the_new_address_is_known(cluster: Installed) -> None:

@@ -114,6 +114,8 @@ class Entry:
         heir: who has taken the feed's log of a node that has left (`dynafast.core.feed.heirs`). A copy that release
             0.5.0 has stored lacks this field, so comparisons ignore it too.
         term: the last in which the node has stood in for the primary region (`dynafast.core.feed.sources`).
+        kernel: identifies the kernel on which this start runs (`dynafast.core.membership.shared_addresses`).
+            Empty: unknown. Release 0.6.0 drops this field, so comparisons ignore it.
     """
 
     id: bytes
@@ -131,6 +133,7 @@ class Entry:
     follows: tuple[bytes, ...] | None = field(default=None, compare=False)
     heir: Heir | None = field(default=None, compare=False)
     term: Term | None = None
+    kernel: bytes = field(default=b"", compare=False)
 
     @property
     def start(self) -> Start:
@@ -181,6 +184,8 @@ class Entry:
             fields["heir"] = list(self.heir)
         if self.term is not None:
             fields["term"] = list(self.term)
+        if self.kernel:
+            fields["kernel"] = self.kernel
         return fields
 
     @classmethod

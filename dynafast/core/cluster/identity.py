@@ -248,7 +248,8 @@ def _with_delta(base: Entry, base_hash: int, version: int, gone: bytes, added: b
 
 
 def _hash_of(entry: Entry) -> int:
-    return xxh3_64_intdigest(dumps(entry.to_wire()))
+    # Release 0.6.0 drops the kernel, and must still find the base of a delta after a rollback.
+    return xxh3_64_intdigest(dumps(replace(entry, kernel=b"").to_wire()))
 
 
 def save_removal(store: Store) -> None:

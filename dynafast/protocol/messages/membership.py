@@ -11,6 +11,7 @@ EARLIER_MAX = 16  # starts that a member entry remembers
 
 
 RegionNames = Annotated[list[Label], Meta(max_length=limits.REGIONS_MAX_COUNT)]
+KernelId = Annotated[bytes, Meta(max_length=8)]
 
 
 class Earlier(NamedTuple):
@@ -64,6 +65,7 @@ class EntryFields(StartFields):
     follows: NotRequired[tuple[NodeId, ...]]
     heir: NotRequired[Heir]
     term: NotRequired[Term]
+    kernel: NotRequired[KernelId]
 
 
 class GossipRegions(TypedDict, total=False):
@@ -106,6 +108,7 @@ class Applicant(TypedDict):
     host: NotRequired[object]
     has_host: NotRequired[bool]
     address: NotRequired[Annotated[str, Meta(max_length=ADDRESS_MAX)]]
+    kernel: NotRequired[KernelId]
     partitions: NotRequired[object]
     replicas: NotRequired[object]
     r: NotRequired[object]

@@ -48,6 +48,8 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: DYNAFAST_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: DYNAFAST_HOST # the affinity keeps the pods apart, even where Kubernetes' nodes share a kernel
+              value: $(DYNAFAST_NAME)
             - name: DYNAFAST_ADVERTISE # a name, which outlasts the pod's IP address
               value: $(DYNAFAST_NAME).dynafast.$(POD_NAMESPACE).svc:7411
             - name: DYNAFAST_JOIN # with seeds, a node never creates a cluster. Three do for any number of nodes
