@@ -98,7 +98,7 @@ class Authority:
                 so that a renewal never adds rights.
 
         Raises:
-            ConfigError: *name* cannot name a node, or a host is none.
+            ConfigError: *name* cannot name a node, a host is none, or a web server and a node would share a host.
         """
         _check_name("node", name)
         folder = self.folder / _NODES / name
@@ -106,6 +106,10 @@ class Authority:
         if serves_web is None:
             serves_web = self.last_was_for_web(name)
         own = [name] if _HOST.fullmatch(name) else []  # a node name such as "db-" is not a host name
+        names = _names([*own, *_HERE, *hosts])
+        claimed = {str(each.value).lower() for each in names} - set(_HERE)
+        kind = "web" if serves_web else "node"
+        self._check_hosts(name, kind, claimed)
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, *([] if serves_web else [ExtendedKeyUsageOID.CLIENT_AUTH])]
@@ -115,7 +119,7 @@ class Authority:
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
-            .add_extension(x509.SubjectAlternativeName(_names([*own, *_HERE, *hosts])), critical=False)
+            .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
             .sign(self._key, hashes.SHA256())
         )
@@ -123,8 +127,46 @@ class Authority:
         _write(folder / NODE_CERTIFICATE, certificate.public_bytes(serialization.Encoding.PEM))
         for shared in (AUTHORITY, WITHDRAWN):
             _write(folder / shared, (self.folder / shared).read_bytes())
-        self._note("web" if serves_web else "node", name, id_of(certificate), days)
+        self._note(kind, name, id_of(certificate), days, hosts=sorted(claimed))
         return folder
+
+    def _check_hosts(self, name: str, kind: str, claimed: set[str]) -> None:
+        """Raise ConfigError if a new certificate would let a web server pose as a node, and collect tokens.
+
+        Redis clients check only the host name. Loopback is left out, since every certificate has it.
+        """
+        valid = self._valid()
+        if kind == "web":
+            rivals = [row for row in valid if row["kind"] == "node"]
+        else:
+            # A web server that becomes a node gets all rights anyway.
+            rivals = [row for row in valid if row["kind"] == "web" and row["name"] != name]
+            # A renewal exposes no further host, and a refusal would let the node's certificate expire.
+            for row in self._rows():
+                if row["kind"] == "node" and row["name"] == name:
+                    claimed = claimed - self._hosts_of(row)
+        for row in rivals:
+            if shared := claimed & self._hosts_of(row):
+                owner = "web server" if row["kind"] == "web" else "node"
+                revoke = command_line("dynafast", "certs", "revoke", row["id"][:16], "--from", self.folder)
+                raise ConfigError(
+                    f"{owner} {row['name']} has a certificate for {min(shared)}, so a web server could pose as a node "
+                    "to Redis clients. Give the web server its own name and --host. "
+                    f"If that certificate is no longer used, delete its key and run: {revoke}"
+                )
+
+    def _hosts_of(self, row: dict[str, Any]) -> set[str]:
+        """Return the hosts of an issued certificate. Releases up to 0.6.0 have kept them only in the certificate."""
+        if "hosts" in row:
+            return set(row["hosts"])
+        hosts = _hosts_in(self.folder / _NODES / row["name"] / NODE_CERTIFICATE, id=row["id"])
+        return {host.lower() for host in (row["name"], *hosts)}
+
+    def _valid(self) -> list[dict[str, Any]]:
+        """Return those of the `issued` that have neither expired, nor been revoked, nor lost their CA."""
+        today = datetime.datetime.now(datetime.UTC).strftime(_DATE)
+        unexpired = [row for row in self.issued() if row["ends"] >= today]
+        return [row for row in unexpired if not row["withdrawn"] and row.get("ca") != RETIRED]
 
     def last_was_for_web(self, name: str) -> bool:
         """Whether the last certificate for *name* was a web server's, even if it was revoked or moved away since."""
@@ -217,8 +259,7 @@ class Authority:
         """
         if not self._is_rotating:
             raise ConfigError(f"{self.folder} has no old CA to retire: begin with dynafast certs rotate")
-        today = datetime.datetime.now(datetime.UTC).strftime(_DATE)
-        valid = [row for row in self.issued() if not row["withdrawn"] and row["ends"] >= today]
+        valid = self._valid()
         old, new = ({(row["name"], row["kind"]) for row in valid if row.get("ca") == ca} for ca in (OLD, None))
         if left := sorted(old - new):
             names = ", ".join(f"{name} ({kind})" for name, kind in left)
@@ -310,12 +351,14 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _hosts_in(path: Path) -> list[str]:
-    """Return the names and addresses in a certificate that may be there."""
+def _hosts_in(path: Path, *, id: str | None = None) -> list[str]:
+    """Return the names and addresses in a certificate that may be there. With *id*, no other certificate counts."""
     try:
         certificate = x509.load_pem_x509_certificate(path.read_bytes())
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except OSError, ValueError, x509.ExtensionNotFound:
+        return []
+    if id not in (None, id_of(certificate)):
         return []
     return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
 
