@@ -22,18 +22,22 @@ def volume(tmp_path, monkeypatch):
     return mount_point(tmp_path, monkeypatch)
 
 
-def start(data, store=None, how=begin):
-    settings = load({"data": str(data), "partitions": "4"}, environ={})
+def start(data, store=None, how=begin, **flags):
+    settings = load({"data": str(data), "partitions": "4", **flags}, environ={})
     return trio.run(partial(how, settings, store or MemoryStore(), name="n1", address=Address("127.0.0.1", 1)))
 
 
-@pytest.mark.parametrize("known_from", ["fstab", "the first start", "a restart"])
+@pytest.mark.parametrize("known_from", ["fstab", "the first start", "init", "a restart", "a start with --join"])
 def test_no_cluster_is_created_while_the_disk_is_away(volume, known_from):
     disk = MemoryStore()
-    list_in(mounts.CONFIGURED if known_from == "fstab" else mounts.MOUNTED, volume)
-    if known_from == "a restart":
+    if known_from in ("a restart", "a start with --join"):
         start(volume / "n1", disk, create_cluster)
-    if known_from != "fstab":
+    list_in(mounts.CONFIGURED if known_from == "fstab" else mounts.MOUNTED, volume)
+    if known_from == "init":
+        start(volume / "n1", disk, create_cluster)
+    elif known_from == "a start with --join":
+        start(volume / "n1", disk, join=["127.0.0.1:1"])
+    elif known_from != "fstab":
         start(volume / "n1", disk)
     mounts.MOUNTED.write_text("")
     empty = MemoryStore()
