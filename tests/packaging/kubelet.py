@@ -35,13 +35,18 @@ IMAGE_VARIABLES = dict(
 
 
 def build(scratch: Path) -> dict[str, Json]:
-    """Return all objects by "Kind/name", with the optional ones switched on as the guide says."""
-    need("kustomize")
+    """Return the objects of both kustomizations, with the optional ones switched on as the guide says."""
     copy = shutil.copytree(PACKAGING / "kubernetes", scratch / "manifests")
     top = copy / "cluster/kustomization.yaml"
     top.write_text(top.read_text().replace("# - ../", "- ../"))
-    texts = [subprocess.check_output(["kustomize", "build", copy / name], text=True) for name in ("init", "cluster")]
-    return {f"{each['kind']}/{each['metadata']['name']}": each for text in texts for each in yaml.safe_load_all(text)}
+    return kustomized(copy / "init") | kustomized(copy / "cluster")
+
+
+def kustomized(directory: Path) -> dict[str, Json]:
+    """Return the objects that ``kubectl -k`` applies or deletes for *directory*, by "Kind/name"."""
+    need("kustomize")
+    text = subprocess.check_output(["kustomize", "build", directory], text=True)
+    return {f"{each['kind']}/{each['metadata']['name']}": each for each in yaml.safe_load_all(text)}
 
 
 class Kubelet:

@@ -10,11 +10,12 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
+import yaml
 
 from tests.cluster.load import eventually
 from tests.packaging.deployed import PACKAGING, ROOT, command, environment
 from tests.packaging.kubectl import Kubectl
-from tests.packaging.kubelet import DEADLINE_S, Json, Kubelet, Pod, build
+from tests.packaging.kubelet import DEADLINE_S, Json, Kubelet, Pod, build, kustomized
 
 GUIDE = (ROOT / "docs/operations/kubernetes.md").read_text()
 NODES, INIT = "StatefulSet/dynafast", "Job/dynafast-init"
@@ -30,7 +31,10 @@ READ = "assert {key.decode(): found.value.decode() for key, found in client.get_
 
 @pytest.fixture(scope="module")
 def objects(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Json]:
-    return build(tmp_path_factory.mktemp("kustomize"))
+    ((namespace, path),) = re.findall(r"kubectl -n (\S+) apply -f (\S+)", GUIDE)
+    claim = yaml.safe_load((ROOT / path).read_text())
+    claim["metadata"]["namespace"] = namespace
+    return build(tmp_path_factory.mktemp("kustomize")) | {f"{claim['kind']}/{claim['metadata']['name']}": claim}
 
 
 # ---- the manifests
@@ -79,6 +83,16 @@ def test_selectors_and_ports_lead_to_the_right_pods(objects: dict[str, Json]) ->
 def test_the_job_s_claim_is_that_of_the_first_node(objects: dict[str, Json]) -> None:
     (template,) = objects[NODES]["spec"]["volumeClaimTemplates"]
     assert objects[f"PersistentVolumeClaim/{template['metadata']['name']}-dynafast-0"]["spec"] == template["spec"]
+    volumes = objects[INIT]["spec"]["template"]["spec"]["volumes"]
+    assert {"name": "data", "persistentVolumeClaim": {"claimName": "data-dynafast-0"}} in volumes
+
+
+def test_deleting_a_kustomization_takes_no_volume_and_nothing_of_the_other() -> None:
+    init = kustomized(PACKAGING / "kubernetes/init")
+    nodes = kustomized(PACKAGING / "kubernetes/cluster")
+    assert [name for name in init | nodes if name.startswith(("PersistentVolume", "Namespace"))] == []
+    assert "persistentVolumeClaimRetentionPolicy" not in nodes[NODES]["spec"]
+    assert init.keys().isdisjoint(nodes)
 
 
 def test_the_image_has_the_user_and_the_extras_that_the_pods_need(objects: dict[str, Json]) -> None:

@@ -98,7 +98,7 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: data
-      spec: # keep ../init/job.yaml the same
+      spec: # keep ../first-volume.yaml the same
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 20Gi }

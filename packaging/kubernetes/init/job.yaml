@@ -1,20 +1,7 @@
-# The StatefulSet adopts this claim for its first pod, by its name. Deleting it deletes that node's data.
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: data-dynafast-0
-  labels:
-    app.kubernetes.io/name: dynafast
-    app.kubernetes.io/component: node
-spec: # keep ../cluster/nodes.yaml the same
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: { storage: 20Gi }
----
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: dynafast-init
+  name: dynafast # kustomization.yaml appends -init
 spec:
   backoffLimit: 0 # a refusal is final
   template:
