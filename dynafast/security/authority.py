@@ -290,8 +290,8 @@ class Authority:
 
     def _share(self, name: str, data: bytes) -> None:
         """Write a file here, and into the folders of nodes that are still here."""
-        for folder in [self.folder, *(self.folder / _NODES).glob("*/")]:
-            _write(folder / name, data)
+        for directory in [self.folder, *(self.folder / _NODES).glob("*/")]:
+            _write(directory / name, data)
 
     def _note(self, kind: str, name: str, id: str, days: float, **more: object) -> None:
         ends = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
