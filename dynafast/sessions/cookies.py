@@ -1,4 +1,4 @@
-"""The cookies of Flask and Starlette.
+"""The cookies of Flask and Starlette, and when the cookie of any framework is ``Secure``.
 
 A stand-in has a cookie of its own, so that an outage leaves the session's cookie alone. We could not send that one
 again with the right expiry, which depends on the session that is hidden.

@@ -9,7 +9,7 @@ import re
 import secrets
 from contextlib import suppress
 from datetime import datetime, timedelta
-from functools import cache
+from functools import cache, wraps
 from importlib import import_module
 from pickle import PickleError
 from typing import Any
@@ -18,6 +18,7 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
 from django.contrib.sessions.exceptions import SessionInterrupted
+from django.contrib.sessions.middleware import SessionMiddleware
 from django.core import signing
 from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.core.handlers.asgi import ASGIRequest
@@ -27,6 +28,7 @@ from django.core.signals import request_started, setting_changed
 from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, ThrottledError, TooLargeError, UnavailableError
+from dynafast.sessions.cookies import is_forwarded_from_https
 from dynafast.sessions.identity import checked_logout_path
 from dynafast.sessions.ids import ID_FORM, ID_SIZE
 from dynafast.sessions.rules import Session, SessionEndedError, State
@@ -394,6 +396,28 @@ request_started.connect(_end_hidden_session)
 # Django's middleware imports the engine when the site starts, and calls nothing in it before the first request.
 if settings.configured and __name__ == settings.SESSION_ENGINE:
     _logout_path()
+
+
+_process_response = SessionMiddleware.process_response
+
+
+@wraps(_process_response)
+def _process_response_securely(middleware: SessionMiddleware, request: Any, response: Any) -> Any:
+    """Make our cookie ``Secure`` if the request has come over HTTPS, unless the site has set ``SESSION_COOKIE_SECURE``.
+
+    Django's middleware sets the cookie, and shows a backend neither the request nor the response. So we wrap it.
+    """
+    response = _process_response(middleware, request, response)
+    cookie = response.cookies.get(settings.SESSION_COOKIE_NAME)
+    if cookie is None or not isinstance(getattr(request, "session", None), SessionStore):
+        return response
+    is_https = request.is_secure() or is_forwarded_from_https(request.headers.get)
+    if is_https and not settings.is_overridden("SESSION_COOKIE_SECURE"):
+        cookie["secure"] = True
+    return response
+
+
+SessionMiddleware.process_response = _process_response_securely
 
 
 def _time_left(previous: SessionBase) -> float:

@@ -24,6 +24,7 @@ import pytest
 from anyio.from_thread import start_blocking_portal
 from django.core.exceptions import ImproperlyConfigured
 from django.core.handlers.asgi import ASGIHandler
+from django.core.handlers.wsgi import WSGIHandler
 from django.core.signing import JSONSerializer
 from django.test import override_settings
 from starlette.middleware.sessions import Session as StarletteSession
@@ -319,6 +320,29 @@ def test_the_cookie_is_secure_if_the_browser_has_reached_a_proxy_over_https(clie
                 request = sites.request_for(lambda session: session.update(user="ada"), headers={header: value})
                 cookie = sites.Browser(site).send(request).headers["Set-Cookie"]
                 assert ("Secure" in cookie) == (is_secure and https_only is None)
+
+
+@pytest.mark.parametrize(
+    ("chosen", "secure"),
+    [
+        ({}, ["https", "proxy"]),
+        ({"SESSION_COOKIE_SECURE": True}, ["http", "https", "proxy"]),
+        ({"SESSION_COOKIE_SECURE": False}, []),
+        ({"SESSION_ENGINE": "django.contrib.sessions.backends.signed_cookies"}, []),
+    ],
+)
+def test_djangos_cookie_is_secure_over_https_unless_the_site_says_otherwise(cluster, chosen, secure):
+    with (
+        sites.django_settings(addresses=cluster.addresses),
+        override_settings(**chosen),
+        start_blocking_portal() as portal,
+    ):
+        for site in (sites.wsgi_site(WSGIHandler()), sites.asgi_site(ASGIHandler(), portal)):
+            for route in ("http", "https", "proxy"):
+                headers = {"X-Forwarded-Proto": "https"} if route == "proxy" else {}
+                request = sites.request_for(lambda session: session.update({"user": "ada"}), headers=headers)
+                request.url = request.url.copy_with(scheme="https" if route == "https" else "http")
+                assert ("Secure" in sites.Browser(site).send(request).headers["Set-Cookie"]) == (route in secure)
 
 
 def run_asgi(client, app, kind, cookie, send):
