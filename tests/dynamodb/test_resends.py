@@ -7,13 +7,15 @@ import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
+from itertools import count
 from threading import Event
 
 import orjson
 import pytest
 
 from dynafast.dynamodb.data import envelope
+from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.items import receipts
 from dynafast.dynamodb.items.times import AGE_MAX_S
 from dynafast.dynamodb.memory import sequential
@@ -32,12 +34,13 @@ from tests.dynamodb.bank import (
     DROP,
     NAMED,
     PUT,
+    TABLE,
     TRANSFER,
     Bank,
     code,
     ttl,
 )
-from tests.dynamodb.service import item, placeholders
+from tests.dynamodb.service import entry, item, placeholders
 
 
 @pytest.mark.parametrize("name", COPIES)
@@ -127,6 +130,84 @@ def test_a_refusal_keeps_the_large_response_of_the_last_write():
     first = bank.send("UpdateItem", update, "copied")
     assert code(bank.send("DeleteItem", {**ADA, "ConditionExpression": "attribute_exists(b)"})) != "ok"
     assert bank.send("UpdateItem", update, "copied") == first
+
+
+# ---- a transaction on the bank, and on another table that is deleted
+
+
+def across(table, operation="TransactWriteItems"):
+    """Return a request that adds 1 to Ada's account, and deletes an item of another table."""
+    if operation == "TransactWriteItems":
+        return operation, {"TransactItems": [{"Update": ADD}, {"Delete": {**ADA, "TableName": table}}]}
+    texts = ["UPDATE bank SET n = n + 1 WHERE id = 'ada'", f"DELETE FROM {table} WHERE id = 'ada'"]
+    return operation, {"TransactStatements": list(map(entry, texts))}
+
+
+def bank_beside(table):
+    bank = Bank()
+    bank.send(*PUT)
+    bank.send("CreateTable", {**TABLE, "TableName": table})
+    return bank
+
+
+def balance(bank):
+    return int(bank.send("GetItem", ADA)["Item"]["n"]["N"])
+
+
+# The register lies in the alphabetically first table.
+@pytest.mark.parametrize("other", ["audit", "vault"])
+@pytest.mark.parametrize("operation", ["TransactWriteItems", "ExecuteTransaction"])
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_a_resent_transaction_knows_its_commit_although_one_of_its_tables_is_gone(other, operation, is_created_again):
+    bank = bank_beside(other)
+    first = bank.send(*across(other, operation), "copied")
+    assert code(first) == "ok"
+    bank.send("DeleteTable", {"TableName": other})
+    if is_created_again:
+        bank.send("CreateTable", {**TABLE, "TableName": other})
+    assert bank.send(*across(other, operation), "copied") == first
+    assert balance(bank) == 8
+    assert code(bank.send(*across(other, operation))) == ("ok" if is_created_again else "ResourceNotFoundException")
+
+
+def test_a_transaction_that_has_missed_a_table_does_not_commit_once_that_exists():
+    bank = Bank()
+    bank.send(*PUT)
+    assert code(bank.send(*across("audit"), "copied")) == "ResourceNotFoundException"
+    bank.send("CreateTable", {**TABLE, "TableName": "audit"})
+    assert code(bank.send(*across("audit"), "copied")) == "ResourceNotFoundException"
+    assert balance(bank) == 7
+    assert code(bank.send(*across("audit"))) == "ok"
+
+
+def test_a_resent_transaction_whose_outcome_a_busy_item_has_forgotten_is_not_refused():
+    bank = bank_beside("audit")
+    bank.send(*across("audit"), "copied")
+    bank.send("DeleteTable", {"TableName": "audit"})
+    for _ in range(receipts.KEPT_MAX_COUNT):
+        bank.send("UpdateItem", ADD)
+    assert code(bank.send(*across("audit"), "copied")) == "InternalServerError"
+
+
+@pytest.mark.parametrize("other", ["audit", "vault"])
+def test_a_resend_tells_the_outcome_wherever_the_first_copy_stalls_while_a_table_is_deleted(other):
+    outcomes = set()
+    for stalled_at in count():
+        bank = bank_beside(other)
+        steps = sequential(perform(bank.context("copied"), *across(other)))
+        try:
+            step = next(steps)
+            for _ in range(stalled_at):
+                step = steps.send(bank.perform(step))
+        except StopIteration:
+            break
+        bank.send("DeleteTable", {"TableName": other})
+        outcome = code(bank.send(*across(other), "copied"))
+        with suppress(StopIteration, ApiError):
+            while True:
+                step = steps.send(bank.perform(step))
+        outcomes.add((outcome, balance(bank)))
+    assert outcomes == {("ok", 8), ("ResourceNotFoundException", 7)}
 
 
 # ---- real gateways

@@ -85,6 +85,11 @@ def is_refusal(receipt: Receipt) -> bool:
     return len(receipt) > 3
 
 
+def is_applied(receipt: Receipt) -> bool:
+    """Whether a receipt is known to be that of a request that was applied."""
+    return not is_refusal(receipt) and not receipt[0].startswith(_GROUP)
+
+
 def replay(receipt: Receipt, item: Sized | None = None) -> Response:
     """Return the response in a receipt, or raise its error. *item* is the one that lists the receipt."""
     response: Response | None = receipt[2]
@@ -186,7 +191,7 @@ def with_refusal(request_id: str, listed: bytes, error: ApiError, now: float) ->
 
 def last_write(listed: bytes) -> float:
     """Return the time of the last request that is known to have been applied, or 0."""
-    applied = (one for one in _parsed(listed) if not is_refusal(one) and not one[0].startswith(_GROUP))
+    applied = filter(is_applied, _parsed(listed))
     return float(max((receipt[1] for receipt in applied), default=0))
 
 

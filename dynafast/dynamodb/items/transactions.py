@@ -3,6 +3,9 @@
 A write transaction reads its items and checks its conditions, creates a pending register, locks each item by
 compare-and-set, writes index entries, commits by changing the register, and unlocks. It never waits for a lock while it
 holds one: it rolls back and starts over. `dynafast.dynamodb.items.locks` has the side of those who meet its locks.
+
+The register tells a resend that its transaction has committed, but it is deleted with its table. So a transaction on
+several tables also leaves a receipt in each item.
 """
 
 from collections.abc import Callable, Sequence
@@ -63,17 +66,19 @@ class _Part:
     """An action in one attempt.
 
     Attributes:
+        leaves_receipt: the transaction has several tables, so its commit leaves a receipt in the item.
         old: the state that was read.
         version: that of *old*.
         change: what the action makes of *old*.
         reason: why it cancels the transaction instead.
-        receipt: that of another copy of this request, which was canceled.
+        receipt: that of another copy of this request.
         locked: the version of the lock.
         throttled: why a rate has refused the lock.
     """
 
     action: Action
     address: Address
+    leaves_receipt: bool
     old: State = field(default_factory=State)
     version: int = 0
     change: storage.Change = field(default_factory=lambda: storage.Change(State(), [], []))
@@ -100,6 +105,8 @@ class _Part:
             self.reason = error
         else:
             self.change = storage.plan(context, self.action.table, self.address, old, item)
+            if self.leaves_receipt:
+                self.change.state.receipts = receipts.added(context, self.change.state.receipts, {})
         return self.reason is None and self.receipt is None
 
 
@@ -153,8 +160,9 @@ def _write(
     context: Context, actions: Sequence[Action], addresses: list[Address], at: Address, fingerprint: str
 ) -> Operation[list[_Part] | None]:
     retries = Retries(context)
+    has_several_tables = len({action.table.name for action in actions}) > 1
     while True:
-        parts = [_Part(action, address) for action, address in zip(actions, addresses, strict=True)]
+        parts = [_Part(action, address, has_several_tables) for action, address in zip(actions, addresses, strict=True)]
         reading = together(_prepare(context, part, retries) for part in parts)
         if all((yield from preparing(context, [at], reading))):
             times.check_age(context)
@@ -166,6 +174,8 @@ def _write(
                 return parts
         elif (canceled := (yield from _cancel(context, parts))) is not None:
             if (yield from _committed_before(context, at, fingerprint, retries)):  # which may be why a condition fails
+                return None
+            if has_several_tables and _shows_commit([part.receipt for part in parts]):
                 return None
             raise canceled
         lost = [not part.locked for part in parts]
@@ -220,6 +230,33 @@ def _committed_before(context: Context, at: Address, fingerprint: str, retries: 
         if locks.is_overdue(context, register, retries):
             yield Write(at, None, version)
         yield from retries.pause(TransactionInProgress())
+
+
+def _shows_commit(found: list[receipts.Receipt | None]) -> bool:
+    """Whether a request's receipts in its items show that it has committed. Raises an error if they cannot tell."""
+    listed = [receipt for receipt in found if receipt is not None]
+    if any(map(receipts.is_applied, listed)):
+        return True
+    if listed and not any(map(receipts.is_refusal, listed)):
+        raise receipts.error_in(listed[0])
+    return False
+
+
+def has_committed(context: Context, remaining: list[Address]) -> Operation[bool]:
+    """Return whether a copy of a request that lacks one of its tables has committed. If not, none will from now on.
+
+    *remaining* are its items in the other tables. A copy that can still commit holds their locks, so this waits for it.
+    """
+    retries = Retries(context)
+    while True:
+        states = yield from together(locks.unlocked(context, address, retries) for address in remaining)
+        found = [receipts.find(context, state.receipts) for state, _ in states]
+        if any(found):
+            return _shows_commit(found)
+        old, version = states[0]
+        if (yield from storage.refuse(context, remaining[0], old, version, ResourceNotFound())):
+            return False
+        yield from retries.pause(receipts.undecided(context, TransactionConflict()))
 
 
 def _attempt(context: Context, parts: list[_Part], at: Address, register: Register, version: int) -> Operation[bool]:

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from dynafast.dynamodb.data.values import Item
-from dynafast.dynamodb.errors import AccessDenied, ApiError, Throttling, ValidationError
+from dynafast.dynamodb.errors import AccessDenied, ApiError, ResourceNotFound, Throttling, ValidationError
 from dynafast.dynamodb.items import storage
 from dynafast.dynamodb.partiql import reads, syntax, writes
 from dynafast.dynamodb.partiql.statements import Statement, check_key_type
@@ -141,16 +141,39 @@ def execute_transaction(context: Context, request: Json) -> Operation[Json]:
         raise ValidationError(
             "ExecuteTransaction API does not support both read and write operations in the same request."
         )
-    tables = yield from transact.find_tables(context, [statement.table for statement in statements])
-    keys, changes, size = [], [], 0
+    names = [statement.table for statement in statements]
+    if statements[0].verb == "SELECT":
+        tables = yield from transact.find_tables(context, names)
+        return (yield from _read_together(context, request, statements, tables))
+    try:
+        tables = yield from transact.find_tables(context, names)
+        return {"Responses": [], **(yield from _write_together(context, request, statements, tables))}
+    except ResourceNotFound:
+        committed = transact.has_committed(context, names, lambda at, table: writes.action(statements[at], table))
+        if not (yield from committed):
+            raise
+    return {"Responses": [], **capacity.Meter(request, transaction=True).report_all()}
+
+
+def _read_together(
+    context: Context, request: Json, statements: list[Statement], tables: list[Table]
+) -> Operation[Json]:
+    keys = []
     for number, (statement, table) in enumerate(zip(statements, tables, strict=True)):
         with _blaming(number):
-            if statement.verb == "SELECT":
-                keys.append((table, _key_to_read(statement, table, "ExecuteTransaction")))
-            else:
-                changes.append((table, write := writes.action(statement, table)))
-                size = transact.add_size(size, write)
-    if keys:
-        return (yield from transact.read(context, request, keys, [statement.selected for statement in statements]))
+            keys.append((table, _key_to_read(statement, table, "ExecuteTransaction")))
+    return transact.read(context, request, keys, [statement.selected for statement in statements])
+
+
+def _write_together(
+    context: Context, request: Json, statements: list[Statement], tables: list[Table]
+) -> Operation[Json]:
+    changes = []
+    size = 0
+    for number, (statement, table) in enumerate(zip(statements, tables, strict=True)):
+        with _blaming(number):
+            write = writes.action(statement, table)
+            size = transact.add_size(size, write)
+        changes.append((table, write))
     sent = [[statement.request["Statement"], statement.parameters] for statement in statements]
-    return {"Responses": [], **(yield from transact.apply(context, request, changes, sent))}
+    return transact.apply(context, request, changes, sent)

@@ -1,17 +1,19 @@
 """TransactGetItems and TransactWriteItems: their requests and responses."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 
 import orjson
 
 from dynafast._ext.dynamodb.sized import PARSED_MAX
 from dynafast.dynamodb.data.values import Item, item_size, normal_item
-from dynafast.dynamodb.errors import ApiError, TransactionCanceled, ValidationError, detected
+from dynafast.dynamodb.errors import ApiError, ResourceNotFound, TransactionCanceled, ValidationError, detected
 from dynafast.dynamodb.items import storage, transactions
 from dynafast.dynamodb.requests import actions, batches, capacity, rules
 from dynafast.dynamodb.requests.rules import Json
 from dynafast.dynamodb.steps import Context, Operation, Pause, together
+from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized, Table
 
 TRANSACTION_MAX = 4 * 1024 * 1024
@@ -120,8 +122,37 @@ def transact_write_items(context: Context, request: Json) -> Operation[Json]:
         size = add_size(size, write)
         if write.is_large:
             yield Pause(0)
-    tables = yield from find_tables(context, [part["TableName"] for part in parts])
-    return (yield from apply(context, request, list(zip(tables, parsed, strict=True)), entries))
+    names = [part["TableName"] for part in parts]
+    try:
+        tables = yield from find_tables(context, names)
+        return (yield from apply(context, request, list(zip(tables, parsed, strict=True)), entries))
+    except ResourceNotFound:
+        if not (yield from has_committed(context, names, lambda number, _: parsed[number])):
+            raise
+    return capacity.Meter(request, transaction=True).report_all()
+
+
+def has_committed(
+    context: Context, names: Sequence[str], write_of: Callable[[int, Table], actions.Check]
+) -> Operation[bool]:
+    """Whether a transaction that lacks a table is the resend of one that has committed in the tables that remain.
+
+    *names* has the table of each action, and *write_of* returns the action with a number.
+    """
+    if context.request_id is None or len(set(names)) == 1:
+        return False
+    remaining = []
+    for number, name in enumerate(names):
+        table = yield from catalog.find(context, name)
+        if table is None:
+            continue
+
+        # No copy has committed an action that does not suit its table.
+        with suppress(ValidationError):
+            write = write_of(number, table)
+            write.check(table)
+            remaining.append(table.address(write.key))
+    return bool(remaining) and (yield from transactions.has_committed(context, remaining))
 
 
 def apply(
