@@ -10,7 +10,7 @@ from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.scheduler import Scheduler
 from dynafast.errors import CorruptRecordError
-from dynafast.protocol import Op
+from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, CorruptFile, Family, Until, partition_range
 from tests.core.harness import Cluster, Member
 from tests.core.stories import damage, held, holders, keys_of, okey, put, record, run_ms
@@ -132,6 +132,24 @@ def test_a_record_damaged_everywhere_stays_so_until_a_hint_brings_it() -> None:
     keeper.node.cluster.replica.merge(okey(b"key"), record(1), where[0].node.cluster.own.id)
     cluster.run_until(lambda: not any(member.node.cluster.replica.corrupt_keys for member in where), limit_ms=10_000)
     assert {held(member, b"key") for member in where} == {record(1).digest()}
+
+
+def test_an_atomic_key_without_an_intact_copy_holds_up_no_other_repair() -> None:
+    """Each attempt to repair it begins a GC epoch."""
+    cluster = Cluster(3)
+    hopeless = ATOMIC_PREFIX + b"hopeless"
+    key = next(key for number in range(1000) if okey(key := b"key-%d" % number) < okey(hopeless))
+    member = cluster.members[0]
+    for other in cluster.members:
+        other.node.cluster.replica.merge(okey(key), record(1))
+    assert cluster.client(0).ask(Op.CHANGE, b"hopeless", "set", b"value", bytes(range(16)), {})[0] == Op.OK
+    run_ms(cluster, 1_000)
+    for other, corrupt in [(member, key), *((other, hopeless) for other in cluster.members)]:
+        damage(other, corrupt)
+        with pytest.raises(CorruptRecordError):
+            held(other, corrupt)
+    cluster.run_until(lambda: member.node.cluster.replica.corrupt_keys == {okey(hopeless)}, limit_ms=10_000)
+    assert held(member, key) == record(1).digest()
 
 
 def test_a_record_that_is_damaged_again_is_not_replaced_by_the_first_copy_that_comes() -> None:

@@ -62,12 +62,10 @@ class CorruptionRepair(BackgroundTask):
         if not (replica.corrupt_keys or self.cluster.given) or not self.is_time(self._next_ns):
             return
         self._next_ns = now_ns + LOOK_NS
-        # The repair of an atomic key begins a GC epoch, which voids the responses that other comparisons wait for.
-        # With distant seats, a pass that began beside the last one would keep all of them from ever finishing.
         if not self._queue and not self._healing and now_ns >= self._retry_ns:
             self._queue = sorted(replica.corrupt_keys, reverse=True)
             self._retry_ns = now_ns + RETRY_NS
-        while self._queue and not self._conversations.full:
+        while self._queue and not self._conversations.full and not self._would_void_others(self._queue[-1]):
             self._heal(self._queue.pop())
         given_up = self._given_up()
         self._told &= given_up
@@ -103,6 +101,14 @@ class CorruptionRepair(BackgroundTask):
         self.cluster.replica.restore(object_key, record)
         self.runner.component(Barriers).healed += 1
         return True
+
+    def _would_void_others(self, object_key: bytes) -> bool:
+        """Whether the repair of a key must wait for the comparisons in flight.
+
+        That of an atomic key begins a GC epoch, which voids the responses that they wait for. A key that cannot be
+        repaired would do so in every pass, and keep the keys before it corrupt too.
+        """
+        return self._healing > 0 and is_atomic_key(object_key)
 
     def _heal(self, object_key: bytes) -> None:
         def done(error: DynafastError | None) -> None:
