@@ -38,7 +38,7 @@ from dynafast.core.health.region_lag import RegionLag
 from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
 from dynafast.core.repair.responses import records_of
-from dynafast.errors import CorruptRecordError, DynafastError
+from dynafast.errors import CorruptRecordError, DynafastError, InvariantViolation
 from dynafast.protocol import messages
 
 LOOK_NS = 100_000_000
@@ -169,6 +169,8 @@ class AntiEntropy(BackgroundTask):
         return self.cluster.replica.journal.last, None if report is None else report.sequence
 
     def _compare(self, pair: Pair) -> None:
+        if pair.comparing or pair.left:
+            raise InvariantViolation(f"a comparison with {pair.peer.name} would begin before the last one has ended")
         ours, theirs = self._sequences(pair.peer)
         if self._conversations.full:
             return

@@ -26,7 +26,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.health.alarms import Alarms
 from dynafast.core.repair.corrupt_records import NOBODY, CorruptionRepair
 from dynafast.core.repair.sync import push
-from dynafast.errors import CorruptRecordError, DynafastError
+from dynafast.errors import CorruptRecordError, DynafastError, InvariantViolation
 from dynafast.protocol import messages
 from dynafast.storage.interface import Batch, CorruptFile, Family, partition_range, walk
 from dynafast.text.advice import IF_SILENT
@@ -126,6 +126,8 @@ class FileRepair(BackgroundTask):
         return WAITING.format(file.name, self._reason) if self._reason else HEALING.format(file.name)
 
     def _discard(self, file: CorruptFile) -> None:
+        if self._left[file]:
+            raise InvariantViolation(f"{file.name} would be discarded while it hides older values")
         cluster = self.cluster
         if file.family is Family.MERKLE:
             cluster.store.recheck_files()

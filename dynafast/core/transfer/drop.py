@@ -26,7 +26,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.sync import push
 from dynafast.core.transfer.receiver import TransferReceiver
-from dynafast.errors import DynafastError, StoreError
+from dynafast.errors import DynafastError, InvariantViolation, StoreError
 from dynafast.protocol import messages
 from dynafast.protocol.backoff import Backoff
 from dynafast.storage.interface import Batch
@@ -115,6 +115,8 @@ class Drop(BackgroundTask):
 
     def _start(self, holders: dict[int, list[Peer]]) -> None:
         partitions = list(holders)
+        if not self._busy.isdisjoint(partitions):
+            raise InvariantViolation("a partition would be dropped by two attempts at once")
         self._busy.update(partitions)
 
         def done(error: DynafastError | None) -> None:
