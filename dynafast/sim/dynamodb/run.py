@@ -4,7 +4,7 @@ from functools import partial
 from unittest.mock import patch
 
 from dynafast.dynamodb.background import janitor
-from dynafast.dynamodb.items import receipts
+from dynafast.dynamodb.items import receipts, transactions
 from dynafast.dynamodb.streams import lifecycle, publisher
 from dynafast.sim.dynamodb import restores, streams, workload
 from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Outcome, Persistent, complete
@@ -19,6 +19,8 @@ EVENTS_MAX_COUNT = 40  # of a group, after which users move on
 RESENDS_MAX_COUNT = 3
 PATIENCE_S = (0.01, 0.3, 2.5)  # with a stalled gateway, after which an SDK resends to another one
 RECEIPTS_COUNTS = (2, 2, 3, receipts.KEPT_MAX_COUNT)  # that an item keeps whole. With few, every item is a hot one
+# How often a read of several items tries before it locks them. Few users seldom make it try as often as on a server.
+READS_COUNTS = (1, transactions.READS_MAX_COUNT)
 KINDS = {
     "write": 10,
     "transact": 8,
@@ -150,6 +152,7 @@ def run(sim: Simulation) -> Phases:
         patch.object(janitor, "SWEEP_REST", 1),  # or a sweep would rest for minutes after each stall
         patch.multiple(publisher, SAVE_S=1.0, LOOK_S=2.0, QUIET_S=0.1),  # seldom polls, and frequent checkpoints
         patch.object(receipts, "KEPT_MAX_COUNT", sim.world.random("receipts").choice(RECEIPTS_COUNTS)),
+        patch.object(transactions, "READS_MAX_COUNT", sim.world.random("unlocked reads").choice(READS_COUNTS)),
         streams.strict(),
     ):
         yield
