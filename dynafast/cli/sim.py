@@ -27,6 +27,7 @@ from dynafast.protocol.limits import REGIONS_MAX_COUNT
 from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_regions, draw_workloads, draws_primary, named_faults
+from dynafast.sim.drills.run import named_events, simulate_drill
 from dynafast.sim.parallel import in_parallel
 from dynafast.sim.recorder import Recorder
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, lacking, play, scenarios
@@ -43,6 +44,7 @@ AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
 REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "as_json"}
 EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules", "regions", "primary"}
 NOT_WITH_SLA = {"regions", "primary", "ops", "hunts", "scenario", "dynamodb", "feed", "standby", "backup", "combine"}
+NOT_WITH_DRILL = {*NOT_WITH_SLA, "sla", "nodes"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 WORDS = "dynafast.sim.words"  # the key of the command's arguments in its context
 CHECKOUT = Path(__file__).parents[2]  # unless the package is installed
@@ -131,6 +133,7 @@ class _ScenarioName(click.Choice[str]):
     is_flag=True,
     help="Check that no call takes 300 ms while one machine has one fault, in three to five nodes.",
 )
+@click.option("--drill", is_flag=True, help="Let a healthy cluster meet a few events, each with a known outcome.")
 @click.option("--explore", is_flag=True, help="Run short schedules on one key, with adversarial delivery of messages.")
 @click.option("--replay", "schedule", metavar="SCHEDULE", help="Run one schedule of --explore, and print each step.")
 @click.option("--jobs", type=click.IntRange(1), help="Number of processes that run seeds. Default: one for each core.")
@@ -158,6 +161,7 @@ def sim(
     scenario: str | None,
     combine: bool,
     sla: bool,
+    drill: bool,
     explore: bool,
     schedule: str | None,
     jobs: int | None,
@@ -236,6 +240,8 @@ def sim(
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
     if sla:
         _allow_only(ctx, ctx.params.keys() - NOT_WITH_SLA, "--sla")
+    if drill:
+        _allow_only(ctx, ctx.params.keys() - NOT_WITH_DRILL, "--drill")
     if hunts:
         ctx.exit(_hunt(wanted))
     if scenario == "all":
@@ -247,6 +253,8 @@ def sim(
             raise click.UsageError(f"--sla needs at least {NODES_MIN} --nodes, so that the cluster can spare one")
         is_drawn = ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT
         run = partial(simulate_sla, nodes=None if is_drawn else nodes, faults=named_machine_faults(faults), bugs=broken)
+    elif drill:
+        run = partial(simulate_drill, events=named_events(faults), bugs=broken)
     else:
         run = partial(
             _run,

@@ -84,6 +84,7 @@ class Options:
     moves_votes: bool = False  # whether the primary is then closed, and opened again
     gc_wait_ms: int = 0  # how old a tombstone must be for GC; servers wait for `TIMEOUT_MAX_MS`
     sla_fault: str = ""  # the only fault of a run that checks the SLA; empty in any other run
+    drill_events: tuple[str, ...] = ()  # the events of a drill; empty in any other run
     workloads: tuple[str, ...] = ()  # that run beside the clients
     feed: FeedLimits | None = None  # None: the change feed is off
     weights: dict[str, int] = field(default_factory=dict)  # fault -> how often it strikes, relative to the others
@@ -125,6 +126,7 @@ class Options:
         habits = shown.pop("habits")
         weights = shown.pop("weights")
         shown["aims"] = ",".join(self.aims) or "none"
+        shown["drill_events"] = ",".join(self.drill_events) or "none"
         shown["small_limits"] = ",".join(self.small_limits) or "none"
         lines = [f"{name}={value}" for name, value in {**shown, **habits}.items()]
         return [*lines, "faults=" + (",".join(f"{name}:{weight}" for name, weight in weights.items()) or "none")]

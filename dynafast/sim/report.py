@@ -15,11 +15,13 @@ def replay(result: Result, *, faults: str, bugs: frozenset[str] = frozenset()) -
     words: list[object] = ["dynafast", "sim", *(f"--{name}" for name in options.workloads)]
     words += ["--regions", options.regions] if options.regions else []
     words += ["--primary"] if options.primary else []
-    words += ["--seed", result.seed, "--nodes", options.nodes]
-    if options.sla_fault:
-        words += ["--sla", "--faults", options.sla_fault]
+    words += ["--seed", result.seed]
+    if options.drill_events:
+        words += ["--drill", "--faults", ",".join(options.drill_events)]
+    elif options.sla_fault:
+        words += ["--nodes", options.nodes, "--sla", "--faults", options.sla_fault]
     else:
-        words += ["--ops", options.ops, "--faults", faults]
+        words += ["--nodes", options.nodes, "--ops", options.ops, "--faults", faults]
     for name in sorted(bugs):
         words += ["--break", name]
     return command_line(*words)

@@ -11,10 +11,20 @@ from dynafast.client.counters import reading
 from dynafast.core.background import packing
 from dynafast.core.copies import page_reads
 from dynafast.core.feed import log, reads
-from dynafast.core.gc import barrier, by_key
+from dynafast.core.gc import atomic_expiry, barrier, by_key, by_page
 from dynafast.core.membership import leave
-from dynafast.core.repair import anti_entropy, hinted_handoff, offers, pieces, sync, sync_server, trees
-from dynafast.core.transfer import copying, drop, stream
+from dynafast.core.repair import (
+    anti_entropy,
+    corrupt_files,
+    corrupt_records,
+    hinted_handoff,
+    offers,
+    pieces,
+    sync,
+    sync_server,
+    trees,
+)
+from dynafast.core.transfer import copying, drop, scheduler, stream
 from dynafast.sim.bugs.patches import Patch, applied, instead
 
 
@@ -69,12 +79,34 @@ SMALL_LIMITS = {
     "counters": _shrunk("FIRST_COUNT", 1, reading),
 }
 
+# These make background work wait for its turn. Only drills draw them.
+SMALL_QUEUES = {
+    "gc_queues": [
+        *_shrunk("QUEUE_BYTES", 8000, atomic_expiry, by_page),
+        *_shrunk("WINDOW_PAGES", 1, atomic_expiry),
+        *_shrunk("WAITING_MAX", 2, by_key),
+        *_shrunk("CONFIRMED_KEYS_MAX", 16, by_page),
+    ],
+    "repair_queues": [
+        *_shrunk("CONVERSATIONS_MAX", 1, anti_entropy, corrupt_records, drop),
+        *_shrunk("DIFFERING_MAX", 2, anti_entropy),
+        *_shrunk("HELD_BACK_MAX", 2, anti_entropy),
+        *_shrunk("MESSAGES_MAX", 1, hinted_handoff),
+        *_shrunk("TOGETHER_MAX", 3, corrupt_files),
+    ],
+    "transfer_queues": [
+        *_shrunk("BULK_MAX", 1, scheduler),
+        *_shrunk("URGENT_MAX", 1, scheduler),
+        *_shrunk("BATCHES_MAX", 1, scheduler),
+    ],
+}
+
 
 @contextmanager
 def shrunk(names: Iterable[str]) -> Iterator[None]:
-    """Apply some groups of `SMALL_LIMITS` during a ``with`` block."""
+    """Apply some groups of `SMALL_LIMITS` or `SMALL_QUEUES` during a ``with`` block."""
     with ExitStack() as stack:
         for name in names:
-            for patch in SMALL_LIMITS[name]:
+            for patch in (SMALL_LIMITS | SMALL_QUEUES)[name]:
                 stack.enter_context(applied(patch))
         yield

@@ -7,6 +7,7 @@ import pytest
 
 from dynafast.core.background.chore import Chore
 from dynafast.core.background.conversation import Conversations
+from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.gc.sweep import Sweep
 from dynafast.core.membership.leave import Leave
 from dynafast.core.repair.hinted_handoff import HintedHandoff
@@ -30,6 +31,11 @@ def garbage(cluster):
     cluster.put(host, KEY, None, cluster.put(host, KEY, b"value"))
     cluster.wait(0.1)
     upkeep.check_garbage_goes(cluster.sim, cluster.sim.time)
+
+
+def lost_pages(cluster):
+    garbage(cluster)
+    upkeep.check_nothing_remains(cluster.sim)
 
 
 def scrub(cluster):
@@ -68,9 +74,14 @@ def with_lost_push(run, model, words):
     return run(model, words[:2] if words[0] in (b"SADD", b"RPUSH", b"SET") else words)
 
 
+def without_release(_take, collection, slot, _responses):
+    del collection._reaps[slot]
+
+
 CHECKS = [
     (idle, "nothing-remains", instead(Conversations, "_end", nothing)),
     (garbage, "garbage-goes", instead(Sweep, "_step", nothing)),
+    (lost_pages, "nothing-remains", around(PageCollection, "_take_confirmations", without_release)),
     (scrub, "scrub-finds", instead(Chore, "run", nothing)),
     (failure, "fallbacks-serve", instead(HintedHandoff, "_send", nothing)),
     (departure, "fallbacks-serve", instead(Leave, "_give", skipped())),
@@ -88,6 +99,7 @@ CHECKS = [
 def test_a_check_fails_only_with_a_bug(check, invariant, bug, is_broken, monkeypatch):
     for module, limit in ((upkeep, "IDLE_NS"), (upkeep, "SCRUBBED_NS"), (fallbacks, "HANDOFF_NS")):
         monkeypatch.setattr(module, limit, 5 * SECOND)
+    monkeypatch.setattr(upkeep, "FINISHED_NS", 5 * SECOND)
     monkeypatch.setattr(upkeep, "COLLECTED_NS", 15 * SECOND)
     cluster = ScenarioCluster(nodes=4)
     cluster.begin()

@@ -7,6 +7,7 @@ from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import Function, applied, around
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.traffic import Served
 
 MISUNDERSTOOD = frozenset({"bad-request", "unknown-op"})
@@ -29,11 +30,14 @@ class ProtocolWatch:
 
     ops = frozenset(Op)
 
+    def __init__(self, sim: SimulatedCluster) -> None:
+        self._sim = sim
+
     def requested(self, request: Served) -> None:
         """See `TrafficListener`."""
 
     def responded(self, request: Served, response: list[Any]) -> None:
         """See `TrafficListener`. Raises ViolationError."""
-        if response[0] == Op.ERROR and response[2] in MISUNDERSTOOD:
+        if response[0] == Op.ERROR and response[2] in MISUNDERSTOOD and not self._sim.expects_invalid:
             detail = f"{request.host.name} refuses a {request.op.name} of {request.end.far.owner.place}: {response[3]}"
             raise ViolationError("requests-are-valid", detail)

@@ -32,7 +32,7 @@ class Watches:
             PromiseWatch(),
             ProposalWatch(sim),
             EpochWatch(),
-            ProtocolWatch(),
+            ProtocolWatch(sim),
             self._statements,
             WitnessWatch(sim),
             BallotWatch(),

@@ -107,6 +107,7 @@ class SimulatedCluster:
         self.procedures: list[Iterator[int]] = []  # series of such changes that an operator has yet to finish
         self.has_accepted_loss = False  # whether an operator has asked for a removal with --accept-loss
         self.corrupt_keys: set[bytes] = set()  # keys of records that were corrupted on some disk
+        self.expects_invalid = False  # whether requests are in flight that a drill has made invalid on purpose
         self.faulty = False  # whether faults may strike
         self.awaits_gc = False  # whether clients and faults pause for that reason
         self.is_calm = False  # whether faults pause, so that an operator gets on

@@ -15,7 +15,7 @@ from dynafast._ext.checksum import try_unseal, unseal
 from dynafast._ext.data.record import Record
 from dynafast._ext.keys import position_of
 from dynafast._ext.staging import StagedWrites
-from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.interface import ON_DISK, Batch, CorruptFile, Family, Place, Until, object_key
 from dynafast.storage.memory import MemoryStore
 
@@ -62,6 +62,7 @@ class Disk(MemoryStore):
 
     Attributes:
         full: whether writes are refused. unreadable: whether reads of single objects fail (scans do not).
+        is_stalled: whether the store needs a pause, as RocksDB does while its compaction is far behind.
         reserve: how many more bytes a full disk takes in batches that free space.
         tampered: whether a record was removed behind the node's back.
         recovered: whether the next check finds the corrupt file readable again.
@@ -75,7 +76,7 @@ class Disk(MemoryStore):
         giving_up: called with the start and end of a range of object keys, before it is deleted beside a corrupt file.
     """
 
-    tampered = recovered = False
+    tampered = recovered = is_stalled = False
 
     def __init__(self) -> None:
         self.full = False
@@ -92,6 +93,11 @@ class Disk(MemoryStore):
         self.ever: set[bytes] = set()
         self._changed: set[bytes] = set()
         super().__init__()
+
+    @property
+    def pauses(self) -> bool:
+        """See `Store`."""
+        return self.is_stalled
 
     def get(self, key: bytes) -> bytes | None:
         """See `Store`."""
@@ -113,6 +119,8 @@ class Disk(MemoryStore):
         changes = list(changes)
         if self.full and (changes or counts or self.staged):
             raise StoreError("no space left on device")
+        if self.is_stalled and (changes or counts or self.staged):
+            raise StoreBusyError("the store is stalling writes")
         objects = [*self.staged, *(key for family, key, _ in changes if family is Family.OBJECTS)]
         writes = self.writes
         sequence = super()._accept(changes, counts=counts)
@@ -256,6 +264,16 @@ class Disk(MemoryStore):
             return False
         self._stored[Family.OBJECTS][key] = stored[:-1] + bytes([stored[-1] ^ 1])
         return True
+
+    def recover_record(self, key: bytes) -> None:
+        """Take back a `corrupt_record`, as if a bad sector had become readable again."""
+        stored = self._stored[Family.OBJECTS][key]
+        self._stored[Family.OBJECTS][key] = stored[:-1] + bytes([stored[-1] ^ 1])
+
+    def corrupt_trees(self) -> None:
+        """Report a corrupt file that holds Merkle trees."""
+        self._beneath = {}
+        self.corrupt_files = [CorruptFile("000008.sst", Family.MERKLE, b"\0", b"\xff")]
 
     def contents(self) -> dict[bytes, bytes]:
         """Return all objects, sealed, for `corrupt_file` or for a comparison."""

@@ -1,6 +1,6 @@
 """Lets a machine of the simulator join a cluster: drives `JoinAttempts` in virtual time."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace as changed
 from functools import partial
 
@@ -14,7 +14,11 @@ from dynafast.sim.machines.world import EPOCH_MS, MS
 
 
 class Joiner(Owner):
-    """Asks one seed after another to let a new node join, and calls ``done(error code or None)`` at the end."""
+    """Asks one seed after another to let a new node join, and calls ``done(error code or None)`` at the end.
+
+    The node has the name and the address of its machine, unless others are given. With another *address*, its
+    operator has not named its host. *wishes* are the settings that the cluster must have.
+    """
 
     def __init__(
         self,
@@ -22,6 +26,9 @@ class Joiner(Owner):
         seeds: list[str],
         done: Callable[[str | None], None],
         *,
+        name: str | None = None,
+        address: str | None = None,
+        wishes: Mapping[str, object] | None = None,
         replace: str | None = None,
         replace_host: str | None = None,
     ) -> None:
@@ -29,13 +36,20 @@ class Joiner(Owner):
         self.place = host.name
         self._done = done
         self._try = 0  # the number of the present try; it rises again when that is over
-        entry = host.first_entry()
+        entry = changed(host.first_entry(), name=name or host.name, address=address or host.address)
         given = {"host", "zone"}
         # A machine that replaces another is started without a zone, and inherits it.
         if replace_host is not None and host.zone is not None:
             entry = changed(entry, zone=DEFAULT_ZONE)
             given.remove("zone")
-        newcomer = Newcomer(entry=entry, given=given, has_host=True, replace=replace, replace_host=replace_host)
+        newcomer = Newcomer(
+            entry=entry,
+            given=given,
+            has_host=address is None,
+            replace=replace,
+            replace_host=replace_host,
+            wishes=wishes or {},
+        )
         self._attempts = JoinAttempts(newcomer, seeds, host.world.now, self._trace)
         self._ask_next()
 
