@@ -221,8 +221,8 @@ def _copies_start(drill: Drill, rng: Random) -> None:
     """Copies of a running node's directory start on other machines. Each copy ends, and the node continues."""
     live, third, *others = rng.sample(drill.hosts, len(drill.hosts))
     with drill.users.paused():
-        # After the node's last milestone, nothing shows that a copy is old.
-        drill.run_for(NOTICED_S)
+        # Once GC has finished and the node has made its last milestone, nothing shows that a copy is old.
+        drill.run_for(drill.options.gc_wait_ms / 1000 + 3 * NOTICED_S)
         _start_copy(drill, live, [])
         _start_copy(drill, live, [live])
         drill.part([live], [third])
@@ -239,7 +239,7 @@ def _start_copy(drill: Drill, live: Host, unreached: list[Host]) -> None:
     drill.part([copy], unreached)
     process = live.process
     copy.start()
-    drill.until(lambda: not copy.up, f"a copy of {live.name} ends", COPY_ENDS, limit_s=30)
+    drill.until(lambda: not copy.up, f"a copy of {live.name} ends", COPY_ENDS, limit_s=15)
     if live.process is not process:
         raise ViolationError(COPY_ENDS, f"{live.name} has ended because of a copy")
 
