@@ -166,7 +166,9 @@ def test_wheel_in_empty_environment_imports_every_module_and_runs(home: Path, tm
 def test_wheel_simulates_but_asks_for_a_checkout_to_inject_a_bug(home, tmp_path):
     sim = [home / "bin" / "dynafast", "sim"]
     assert "sim: ok" in _call(*sim, "--scenario", "lost-clock", cwd=tmp_path)
-    done = subprocess.run([*sim, "--break", "ack-before-w"], cwd=tmp_path, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [*sim, "--break", "ack-before-w"], cwd=tmp_path, env={}, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 2
     assert "without injected bugs: run make build in a checkout" in done.stderr
 
