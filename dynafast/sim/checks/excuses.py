@@ -110,7 +110,7 @@ class Excuse(Enum):
     # The change feed and the gateway
     LOST_LOGS = "A gap needs two hosts whose logs were trimmed, restarted or removed", FEED
     FEWER_LOGS = "A write with a lower w than the cluster's, or a degraded one, is in fewer logs.", FEED
-    DELETED_TABLE = "A write with that error may have been visible for the table's last moments", GATEWAY
+    DELETED_TABLE = "a late copy counts as a new request in the next table of that name", GATEWAY
     STREAM_SWITCH = "A write that overlaps the switch may have no record.", GATEWAY
 
     __hash__ = object.__hash__  # that of `Enum` is written in Python, and checks hash an excuse for each write
