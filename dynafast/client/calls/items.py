@@ -106,7 +106,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         """Read the next catalog records of the DynamoDB tables whose names begin with *prefix*, each with its name."""
         options: dict[str, object] = {"atomic": True, "prefix": prefix, "cursor": cursor}
         self._limit(timeout)
-        page = yield from self.raw_range(Items(CATALOG_KEY, atomic=True), options)
+        page = yield from self.raw_range(Items(CATALOG_KEY, atomic=True), options, is_bulk=True)
         return Page([(name, found.value) for name, found in _atomic_rows(page.rows) if _is_record(found)], page.cursor)
 
     def range_page(self, items: Items, cursor: bytes | None, **bounds: Any) -> Generator[Step, Any, Page[Any]]:
@@ -201,8 +201,13 @@ class ItemCalls(BulkCalls, ScanCalls):
             return page._replace(rows=len(own))
         return page._replace(rows=[[row[0], 1, None] for row in own] if form == "contexts" else own)
 
-    def raw_range(self, items: Items, options: dict[str, object]) -> Generator[Step, Any, RawPage]:
-        """Read one page. *options* are those of RANGE, with ``sloppy`` and ``degrade`` as for a get."""
+    def raw_range(
+        self, items: Items, options: dict[str, object], *, is_bulk: bool = False
+    ) -> Generator[Step, Any, RawPage]:
+        """Read one page. *options* are those of RANGE, with ``sloppy`` and ``degrade`` as for a get.
+
+        A rate refuses the first page of a read like a get. Later pages wait for it, and so do those of a bulk call.
+        """
         options = dict(options)
         sloppy = bool(options.pop("sloppy", True)) and "pr" not in options and not items.atomic
 
@@ -210,8 +215,8 @@ class ItemCalls(BulkCalls, ScanCalls):
             request = Request(Op.RANGE, (items.key,), options, timed=True)
             return Exchange(self._core, request, self._deadline, self._owner, key=items.head, sloppy_range=sloppy)
 
-        # The first page of a read is refused like a get. Later pages can wait.
-        response = yield from begin() if options.get("cursor") is None else self._paced_one(begin)
+        waits = is_bulk or options.get("cursor") is not None
+        response = yield from self._paced_one(begin) if waits else begin()
         match response.result:
             case [rows, None | bytes() as cursor, time, primaries, *more] if is_uint(primaries):
                 fallbacks = more[0] if more and is_uint(more[0]) else 0
