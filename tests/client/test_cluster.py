@@ -103,8 +103,9 @@ def test_warm_client_asks_replicas_only(client: Client) -> None:
 
 
 def test_three_versions_of_eight_mebibytes_are_read_and_resolved(cluster: Cluster) -> None:
+    """On a busy machine, such values stall nodes until fallbacks stand in, and a get may then be stale."""
     values = [bytes([i]) * (8 * 1024 * 1024) for i in range(3)]
-    with cluster.client(timeout=30.0, resolver=max) as client:
+    with cluster.client(timeout=30.0, resolver=max, sloppy=False) as client:
         for value in values:
             client.put(b"large", value)
         found = client.get(b"large")

@@ -173,17 +173,6 @@ def test_values_of_every_size_come_back(five: Cluster) -> None:
             client.put(b"size", bytes((8 << 20) + 1))
 
 
-def test_three_versions_of_8_mib_are_read_and_resolved(five: Cluster) -> None:
-    big = [bytes([65 + number]) * (8 << 20) for number in range(3)]
-    with five.client(timeout=30.0) as client:
-        for value in big:
-            client.put(b"big", value)
-        found = client.get(b"big")
-        assert sorted(found.values) == big
-        client.put(b"big", b"resolved", context=found.context)
-        assert client.get(b"big").value == b"resolved"
-
-
 def test_every_node_takes_any_request(five: Cluster) -> None:
     for node in five.nodes:
         with Client([node.address]) as client:
