@@ -37,16 +37,23 @@ def _invalid_requests(drill: Drill, at: Host, key: bytes) -> list[RawRequest]:
     too_long = bytes(KEY_MAX + 1)
     too_many = drill.facts.replicas + 1
     requests: list[RawRequest] = []
-    for name in (b"", b"k" * (KEY_MAX + 1), RESERVED_PREFIX + key):
-        requests += [drill.put(at, name, b"value"), (at, Op.GET, [name, None]), drill.change(at, name, "add", 1)]
+    for bad in (b"", b"k" * (KEY_MAX + 1), RESERVED_PREFIX + key):
+        requests += [drill.put(at, bad, b"value"), (at, Op.GET, [bad, None]), drill.change(at, bad, "add", 1)]
     requests += [drill.put(at, ATOMIC_PREFIX + key, b"value"), drill.change(at, key, "no action")]
     for name, number in (("w", too_many), ("pw", too_many), ("dw", too_many), ("ttl", TTL_MAX_MS + 1)):
         requests.append(drill.put(at, key, b"value", **{name: number}))
     for options in ({"r": too_many}, {"pr": too_many}, {"timeout": TIMEOUT_MAX_MS + 1}, {"unknown": 1}):
         requests += [(at, Op.GET, [key, options]), (at, Op.RANGE, [key, options])]
     ranges: list[dict[str, object]] = [
-        *({"limit": 0}, {"start": b"b", "stop": b"a"}, {"prefix": too_long}, {"cursor": b"no cursor"}, {"rows": "all"}),
-        *({"reverse": 1}, {"ahead": [key]}, {"atomic": True, "r": 1}, {"atomic": True, "ahead": [too_long]}),
+        {"limit": 0},
+        {"start": b"b", "stop": b"a"},
+        {"prefix": too_long},
+        {"cursor": b"no cursor"},
+        {"rows": "all"},
+        {"reverse": 1},
+        {"ahead": [key]},
+        {"atomic": True, "r": 1},
+        {"atomic": True, "ahead": [too_long]},
     ]
     requests += [(at, Op.RANGE, [key, options]) for options in ranges]
     return [*requests, (at, Op.RANGE, [too_long, None]), (at, Op.SLOPPY_RANGE, [key, {"atomic": True}])]
