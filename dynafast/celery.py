@@ -17,7 +17,7 @@ from celery import states
 from celery.backends.base import KeyValueStoreBackend
 from celery.canvas import maybe_signature
 from celery.exceptions import ChordError
-from celery.result import allow_join_result
+from celery.result import ResultSet, allow_join_result
 from celery.utils.log import get_logger
 from kombu.utils.functional import retry_over_time
 
@@ -211,6 +211,11 @@ class DynafastBackend(KeyValueStoreBackend):  # type: ignore[misc] # Celery has 
         self._client.atomic.expire(key, ttl or None)
 
 
+def _tasks_of(header: Iterable[Any]) -> list[Any]:
+    """Return the result of each task that a chord waits for. If a chain ends in a group, that is each of its tasks."""
+    return [task for part in header for task in (_tasks_of(part) if isinstance(part, ResultSet) else [part])]
+
+
 class _ChordPart:
     """A task of a chord's header that has ended. Each of its steps can be repeated, so an outage only delays it.
 
@@ -254,7 +259,7 @@ class _ChordPart:
             if backend._always_retried(partial(self._items.get, self._name)).value is not None:
                 return None
             raise ChordError(f"the header of the chord {self._request.group} has expired, or was deleted")
-        size = self._callback.get("chord_size") or len(header)
+        size = self._callback.get("chord_size") or len(_tasks_of(header))
         count = backend._always_retried(self._count)
         if count < size or backend._always_retried(partial(self._ended_parts, count)) < size:
             return None
@@ -309,5 +314,5 @@ class _ChordPart:
         backend._always_retried(partial(self._items.put, _CLAIM, self._token))
         for key in (backend.get_key_for_group(self._request.group), self._counter):
             backend._always_retried(partial(backend.delete, key))
-        for part in header or ():
+        for part in _tasks_of(header or ()):
             backend.expire(backend.get_key_for_task(part.id), backend.expires)

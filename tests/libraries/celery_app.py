@@ -20,6 +20,10 @@ def add(one, other):
 @app.task
 def total(numbers):
     return sum(numbers)
+
+@app.task
+def same(value):
+    return value
 """
 CELERY = (sys.executable, "-m", "celery", "-A", "shop")
 

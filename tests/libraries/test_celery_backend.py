@@ -225,6 +225,18 @@ def test_workers_that_only_count_share_a_chord(backend_with, callback, old, agai
     assert chord.state == "PENDING"
 
 
+def test_a_chord_waits_for_each_task_of_a_group_in_its_header(backend_with, callback):
+    backend = backend_with(result_chord_join_timeout=0.01)
+    app = backend.app
+    body = app.signature("total", task_id="body")
+    inner = app.GroupResult("inner", [app.AsyncResult("b"), app.AsyncResult("c")])
+    backend.apply_chord(("group", [app.AsyncResult("a"), inner]), body)
+    for task in "abc":
+        callback.assert_not_called()
+        backend.mark_as_done(task, task.upper(), request=Context(id=task, group="group", chord=body))
+    callback.assert_called_once_with(["A", ["B", "C"]])
+
+
 def test_two_workers_that_both_see_the_end_send_one_callback(backend_with, callback):
     chord = Chord(backend_with())
     chord.end("a")

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from celery import Celery, chord
+from celery import Celery, chord, group
 
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
@@ -29,11 +29,14 @@ def test_a_worker_runs_tasks_and_chords_whose_results_can_be_pickled(
     shop = write_shop(tmp_path, "dynafast://" + ",".join(addresses))
     result = shop.add.delay(2, 3)
     summed = chord((shop.add.s(number, 1) for number in range(4)), shop.total.s())()
+    forked = shop.add.s(1, 1) | group(shop.add.s(1), shop.add.s(2))
+    nested = chord([forked, shop.add.s(5, 5)], shop.same.s())()
+    results = [result, summed, nested]
     options = ["--pool", pool, "--concurrency", "2", "--without-mingle", "--without-gossip"]
     with subprocess.Popen([*CELERY, "worker", *options], cwd=tmp_path) as worker:
         try:
-            eventually(lambda: deliver(tmp_path) or (result.ready() and summed.ready()), "the tasks have run")
-            assert (result.get(), summed.get()) == (5, 10)
+            eventually(lambda: deliver(tmp_path) or all(one.ready() for one in results), "the tasks have run")
+            assert [one.get() for one in results] == [5, 10, [[3, 4], 10]]
         finally:
             worker.terminate()
     Celery("another app")  # becomes the current one, and has no backend
