@@ -155,16 +155,11 @@ class Drill(Simulation):
         return responses
 
     def part(self, ones: Sequence[Host], others: Sequence[Host]) -> None:
-        """Separate two groups of machines until `unite`."""
+        """Separate two groups of machines until `Network.unblock_all`."""
         for one in ones:
             for other in others:
                 self.network.block(one.name, other.name)
                 self.network.block(other.name, one.name)
-
-    def unite(self) -> None:
-        """End every separation."""
-        while self.network.blocked:
-            self.network.unblock(*next(iter(self.network.blocked)))
 
     def regrow(self) -> None:
         """Let machines join until the cluster has its first size again."""

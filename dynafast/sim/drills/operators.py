@@ -114,7 +114,7 @@ def _operator_in_a_split(drill: Drill, rng: Random) -> None:
             drill.part([at], near[1:])
             drill.run_for(NOTICED_S)
         drill.expect(GUARDED, "unavailable", [(at, Op.REMOVE, [unreached.name, False])])
-        drill.unite()
+        drill.network.unblock_all()
         drill.wait(drill.unrest)
 
 
@@ -228,7 +228,7 @@ def _copies_start(drill: Drill, rng: Random) -> None:
         drill.part([live], [third])
         drill.run_for(NOTICED_S)
         _start_copy(drill, live, [live, *others])
-        drill.unite()
+        drill.network.unblock_all()
         drill.wait(drill.unrest)
 
 

@@ -86,7 +86,7 @@ def _values_are_renewed_in_a_split(drill: Drill, rng: Random) -> None:
         drill.run_for(NOTICED_S)
         values = [program.call(partial(_renew, key, how)) for key, how in zip(keys, cycle(range(3)))]
         drill.until(lambda: not _has_doomed(apart, keys), "the replica drops the values", GOES, GONE_S)
-        drill.unite()
+        drill.network.unblock_all()
 
         # Half of the keys get another TTL before repair has reached them.
         drill.wait(drill.unrest, every_ns=5 * MS)

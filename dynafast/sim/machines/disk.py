@@ -262,11 +262,14 @@ class Disk(MemoryStore):
         stored = self._stored[Family.OBJECTS].get(key)
         if stored is None or not isinstance(try_unseal(key, stored), bytes):
             return False
-        self._stored[Family.OBJECTS][key] = stored[:-1] + bytes([stored[-1] ^ 1])
+        self._flip_last_bit(key)
         return True
 
     def recover_record(self, key: bytes) -> None:
         """Take back a `corrupt_record`, as if a bad sector had become readable again."""
+        self._flip_last_bit(key)
+
+    def _flip_last_bit(self, key: bytes) -> None:
         stored = self._stored[Family.OBJECTS][key]
         self._stored[Family.OBJECTS][key] = stored[:-1] + bytes([stored[-1] ^ 1])
 

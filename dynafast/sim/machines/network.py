@@ -162,6 +162,11 @@ class Network(Wires):
             if end.held:
                 self._release(end)
 
+    def unblock_all(self) -> None:
+        """Take back every `block`."""
+        while self.blocked:
+            self.unblock(*next(iter(self.blocked)))
+
     def between(self, source: str, target: str) -> list[End]:
         """Return the ends through which one place sends to another."""
         return [end for end in self.ends.values() if (end.owner.place, end.far.owner.place) == (source, target)]

@@ -297,8 +297,8 @@ class ScenarioCluster:
     def unite(self, ones: Sequence[Host] = (), others: Sequence[Host] = ()) -> None:
         """Take back a `part` of two groups of machines, or without arguments every one."""
         network = self.sim.network
-        while not ones and network.blocked:
-            network.unblock(*next(iter(network.blocked)))
+        if not ones:
+            network.unblock_all()
         for one, other in product(ones, others):
             network.unblock(one.name, other.name)
             network.unblock(other.name, one.name)
