@@ -122,7 +122,7 @@ def test_a_caller_that_stalls_loses_its_connection(monkeypatch, limit, sent, sta
     monkeypatch.setattr(connections, limit, 0.05)
 
     async def main():
-        config = uvicorn.Config(guard.Guard(endless, loopback=True), lifespan="off", log_config=None)
+        config = uvicorn.Config(guard.Guard(endless, loopback=True), lifespan="off", log_config=None, ws="none")
         state = uvicorn.server.ServerState()
         ours, theirs = socket.socketpair()
         with ours:
