@@ -12,6 +12,7 @@ from bench.floors.rows import Size, Time
 from dynafast.testing import Cluster
 
 CONNECTIONS = (50, 1)
+STALL_MAX_S = 10
 
 
 class System(NamedTuple):
@@ -22,12 +23,14 @@ class System(NamedTuple):
 
 
 def _cost_us(system: System, workload: load.Workload, connections: int, seconds: float) -> float:
-    result = load.run(
-        system.target, workload, connections=connections, seconds=seconds, warmup=seconds / 4, pids=system.pids
-    )
-    if (cost_us := result.must_be_right().server_us) is None:
-        raise load.LoadError(f"no request has ended within {seconds} s")
-    return cost_us
+    # On a busy machine, a short load can end before any of its requests.
+    for length in (seconds, STALL_MAX_S):
+        result = load.run(
+            system.target, workload, connections=connections, seconds=length, warmup=seconds / 4, pids=system.pids
+        )
+        if (cost_us := result.must_be_right().server_us) is not None:
+            return cost_us
+    raise load.LoadError(f"no request has ended within {STALL_MAX_S} s")
 
 
 def _compare(names: Sequence[str], ours: System, floor: System, store: RecordCosts, size: Size) -> Iterator[Time]:

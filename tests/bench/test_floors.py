@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.floors import command, server
+from bench import load
+from bench.floors import command, server, times
 from bench.floors.rows import Count
 from bench.publishing import report
 from tests.tools import need
@@ -37,6 +38,15 @@ def test_no_count_is_below_its_floor_and_the_report_shows_all(tmp_path: Path) ->
     assert missing == []
     assert all(f"| {row[0]} " in page for row in found["counts"] + found["times"])
     assert all(line in page for line in found["missed"])
+
+
+def test_a_load_in_which_no_request_has_ended_is_repeated_for_longer(monkeypatch) -> None:
+    need("cc")
+    monkeypatch.setattr(times, "STALL_MAX_S", 2)
+    workload = load.Workload(records=10).only("updates")
+    with server.running(1) as servers:
+        system = times.System(load.resp([servers.address]), servers.pids)
+        assert times._cost_us(system, workload, connections=1, seconds=1e-9) > 0
 
 
 def test_a_count_above_its_target_is_a_miss() -> None:
