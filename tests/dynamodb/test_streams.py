@@ -251,6 +251,7 @@ def test_an_expired_item_is_removed_with_amazons_mark(service, by_sweep):
     _, removal = service.records()
     assert (removal["eventName"], removal["dynamodb"]["OldImage"]) == ("REMOVE", mortal)
     assert removal["userIdentity"] == {"PrincipalId": "dynamodb.amazonaws.com", "Type": "Service"}
+    service.memory.advance(envelope.PLACEHOLDER_S)
     assert service.formats() == {b"DT3", b"DQ1"}
 
 

@@ -109,13 +109,13 @@ def unknown_format(what: str) -> InternalServerError:
 def store(address: Address, state: State, version: int, now: float) -> Write:
     """Return the step that gives an item *state*, with its expiry, if it still has *version*.
 
-    An absent item is stored as a placeholder for as long as its receipts are needed.
+    An absent item is stored as a placeholder for `PLACEHOLDER_S`, or for as long as its receipts are needed.
+    So no item can come and go between two reads that find nothing within that time.
     """
     if state.pinned or state.outbox:
         return Write(address, encode(state), version)
     if state.item is None:
-        needed_s = receipts.needed_s(state.receipts, now)
-        return Write(address, encode(state), version, needed_s) if needed_s else Write(address, None, version)
+        return Write(address, encode(state), version, max(PLACEHOLDER_S, receipts.needed_s(state.receipts, now)))
     ttl = None if state.expires is None else max(state.expires + GRACE_S - now, receipts.REMEMBERED_S)
     return Write(address, encode(state), version, ttl if ttl is None or ttl * 1000 < TTL_MAX_MS else None)
 

@@ -367,8 +367,9 @@ def read(context: Context, items: Sequence[tuple[Table, Item]]) -> Operation[lis
     addresses = [table.address(key) for table, key in items]
     retries, tries = Retries(context), 0
     while True:
+        began = context.monotonic()
         seen = dict(zip(addresses, (yield from _first_round(addresses)), strict=True))
-        changed = (yield from changed_since(seen)) if len(seen) > 1 else set()
+        changed = (yield from changed_since(context, seen, began)) if len(seen) > 1 else set()
         if not changed:
             distinct = {table.name: table for table, _ in items}.values()
             yield from together(catalog.confirm_read(context, table) for table in distinct)
@@ -409,11 +410,11 @@ def _observe(address: Address, *, is_counted: bool = False) -> Operation[tuple[S
     return (yield from locks.visible(address, value, version)), version
 
 
-def changed_since(seen: dict[Address, tuple[State, int]]) -> Operation[set[Address]]:
-    """Return items that have changed since they were *seen*; if none, all were as seen at one moment.
+def changed_since(context: Context, seen: dict[Address, tuple[State, int]], began: float) -> Operation[set[Address]]:
+    """Return items that may have changed since they were *seen*; if none, all were as seen at one moment.
 
-    An absent item may have come and gone unnoticed. One such item can be read at that very moment, between the two
-    reads of the others. Any further ones get placeholders.
+    An item that has come and gone has left a placeholder, unless a gateway of 0.6.0 has deleted it. For that case, one
+    absent item is read at that very moment, between the two reads of the others, and any further ones are pinned.
     """
     absent = [address for address, (_, version) in seen.items() if not version]
     expected = dict(seen)
@@ -426,7 +427,12 @@ def changed_since(seen: dict[Address, tuple[State, int]]) -> Operation[set[Addre
         again = yield from together(map(_observe, group))
         if changed := {address for address, now in zip(group, again, strict=True) if now != expected[address]}:
             return changed
-    return set()
+    return set(absent) if outlasts_placeholders(context.monotonic() - began) else set()
+
+
+def outlasts_placeholders(seconds: float) -> bool:
+    """Whether a placeholder may have come and gone during reads that took so long."""
+    return seconds > envelope.PLACEHOLDER_S / 2
 
 
 def pin(address: Address) -> Operation[int | None]:

@@ -18,6 +18,7 @@ from dynafast.dynamodb.memory import Memory, sequential
 from dynafast.dynamodb.steps import Context, Operation, Step
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized, Table
+from dynafast.errors import AccessDeniedError
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.history import COLORS
@@ -206,25 +207,64 @@ def resent_transaction(script: Script) -> None:
     script.advance(stalled)
 
 
+def _through(handle: Callable[[Step], Operation[Any]], request: Request) -> Request:
+    return lambda context: steps.interpret(sequential(request(context)), handle)
+
+
+def _as_in_0_6(step: Step) -> Operation[Any]:
+    """Delete an item without a placeholder, as a gateway of 0.6.0 does if it has no receipts to keep."""
+    if isinstance(step, steps.Write) and step.version and step.value == envelope.encode(envelope.State()):
+        step = replace(step, value=None, ttl=None)
+    return (yield step)
+
+
+def _with_a_read_token(step: Step) -> Operation[Any]:
+    if isinstance(step, steps.Write):
+        raise AccessDeniedError("this token may only read", code="forbidden")
+    return (yield step)
+
+
 def transactions_during_a_read(script: Script) -> None:
     """While two items are read together, transactions change one of them, and create and delete the other."""
     script.do(script.write({1: "append"}))
     reader = script.begin(partial(workload.get_together, script.group, [0, 1]))
     script.do(script.write({0: "toggle", 1: "append"}))
     script.advance(reader)
-    script.do(script.write({0: "toggle", 1: "append"}))
+    script.do(_through(_as_in_0_6, script.write({0: "toggle", 1: "append"})))
+    reader.finish()
+
+
+def _evade(
+    script: Script,
+    *,
+    reading: Callable[[Step], Operation[Any]] = steps.perform,
+    writing: Callable[[Step], Operation[Any]] = steps.perform,
+    stall_s: float = 0.0,
+) -> None:
+    """Let exactly one of two items exist, but never the one that a reader of both is looking at."""
+    script.do(script.write({1: "append"}))
+    script.memory.advance(receipts.KEPT_S)  # or its receipt would leave a placeholder
+    reader = _Running(script.memory, _through(reading, partial(workload.get_together, script.group, [0, 1])))
+    for _ in range(STEPS_MAX_COUNT):
+        reader.step()
+        script.do(_through(writing, script.write({0: "toggle", 1: "toggle"})))
+        script.memory.advance(stall_s)
     reader.finish()
 
 
 def item_evades_a_read(script: Script) -> None:
-    """Exactly one of two items exists, but never the one that a reader of both is looking at."""
-    script.do(script.write({1: "append"}))
-    script.memory.advance(receipts.KEPT_S)  # or its receipt would leave a placeholder
-    reader = _Running(script.memory, partial(workload.get_together, script.group, [0, 1]))
-    for _ in range(STEPS_MAX_COUNT):
-        reader.step()
-        script.do(script.write({0: "toggle", 1: "toggle"}))
-    reader.finish()
+    """Two items take turns to be absent, by transactions of a gateway that leaves no placeholders."""
+    _evade(script, writing=_as_in_0_6)
+
+
+def item_evades_a_read_token(script: Script) -> None:
+    """Two items take turns to be absent, and their reader may not write."""
+    _evade(script, reading=_with_a_read_token)
+
+
+def item_evades_a_slow_read(script: Script) -> None:
+    """Two items take turns to be absent, and each placeholder has expired when their reader comes to it."""
+    _evade(script, reading=_with_a_read_token, stall_s=envelope.PLACEHOLDER_S + 1)
 
 
 def creation_during_a_backfill(script: Script) -> None:

@@ -34,6 +34,14 @@ def _no_placeholder(write: Write, entries: list[Address], **changed: Any) -> Ope
     return (yield replace(write, **changed))
 
 
+def _without_a_placeholder(store, address, state, version, now):
+    return Write(address, None, version) if state == State() else store(address, state, version, now)
+
+
+def _without_receipts(store, address, state, *given):
+    return store(address, replace(state, receipts=receipts.NONE) if state.item is None else state, *given)
+
+
 def _locks_show(side: str) -> Patch:
     def wrapper(visible: Function, address: Address, value: bytes | None, version: int) -> object:
         held = envelope.decode(value)
@@ -144,10 +152,14 @@ BUGS = {
         "transactions-during-a-read", around(transactions, "second_round", lambda order, *given: order(*given)[::-1])
     ),
     "absent-unpinned": bug("item-evades-a-read", instead(transactions, "pin", skipped(0))),
+    "deletion-leaves-nothing": bug("item-evades-a-read-token", around(envelope, "store", _without_a_placeholder)),
+    "read-outlasts-placeholders": bug(
+        "item-evades-a-slow-read", instead(transactions, "outlasts_placeholders", lambda _: False)
+    ),
     "unconfirmed-definition": bug("creation-during-a-backfill", instead(storage, "confirm", skipped(result=True))),
     "backfill-within-lease": bug("creation-during-a-backfill", instead(catalog, "outlast_leases", skipped())),
     "ignore-epoch": bug("update-during-a-backfill", instead(storage, "reloaded", lambda _, table: skipped(table)())),
-    "deletion-drops-receipts": bug("late-delete", instead(receipts, "needed_s", lambda *_: 0)),
+    "deletion-drops-receipts": bug("late-delete", around(envelope, "store", _without_receipts)),
     "no-op-without-receipt": bug(
         "late-delete-of-nothing", instead(storage, "is_needless", lambda _, *items: not any(items))
     ),
