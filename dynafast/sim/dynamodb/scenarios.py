@@ -159,6 +159,14 @@ def sweep_during_writes(script: Script) -> None:
         script.do(partial(workload.query_index, script.group, color))
 
 
+def sweep_during_a_long_stall(script: Script) -> None:
+    """The janitor sweeps the index while the creation of an item is stalled for longer than any placeholder lasts."""
+    with script.stalled(script.write({0: "append"})):
+        script.do(janitor.sweep)
+        script.memory.advance(envelope.PLACEHOLDER_S + 1)
+    script.do(partial(workload.query_index, script.group, 0))
+
+
 def query_during_a_creation(script: Script) -> None:
     """An index is queried while the creation of an item is stalled, and again once its placeholder has expired."""
     query = partial(workload.query_index, script.group, 0)

@@ -203,6 +203,7 @@ def deletion_during_enabling(script: Script) -> None:
     subscriber = Subscriber(script.load)
     with script.stalled(streams.write_mortal, elsewhere=True):
         script.do(subscriber.enable, streams.write_mortal, streams.delete_mortal, _drain(script))
+        script.memory.advance(envelope.PLACEHOLDER_S + 1)
     script.do(_drain(script), subscriber.check)
 
 

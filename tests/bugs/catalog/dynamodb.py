@@ -120,7 +120,7 @@ BUGS = {
     "blind-write": bug("two-updates", instead(indexes, "write_indexed", partial(_no_placeholder, version=None))),
     "no-receipts": bug("resent-update", instead(receipts, "added", lambda _, listed, *__: listed)),
     "entry-after-item": bug("resent-update", instead(indexes, "write_indexed", _item_first)),
-    "no-placeholder": bug("sweep-during-writes", instead(indexes, "write_indexed", _no_placeholder)),
+    "no-placeholder": bug("sweep-during-a-long-stall", instead(indexes, "write_indexed", _no_placeholder)),
     "sweep-without-fence": bug("sweep-during-writes", instead(indexes, "fence", skipped(result=True))),
     "placeholder-orphans-entries": bug(
         "query-during-a-creation", instead(queries, "is_orphan", lambda value: envelope.decode(value) == State())
