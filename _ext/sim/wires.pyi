@@ -12,12 +12,13 @@ class End:
     owner: Any
     far: End
     open: bool
-    due_ns: int
     extra_ns: int
     clogged: bool
     held: list[bytes | None]
     troubled_ns: int
     tag: object
+    @property
+    def due_ns(self) -> int: ...
     def __new__(cls, number: int, owner: object) -> End: ...
 
 @disjoint_base

@@ -21,7 +21,6 @@ cdef class End:
         owner: the process or client that has this end, a `dynafast.sim.machines.network.Owner`.
         far: the other end.
         open: whether the owner may use this end: it has not closed it, and was not told that the wire is gone.
-        due_ns: when the bytes that were sent last arrive.
         extra_ns: delay of this direction, added to the usual one.
         clogged: whether a fault keeps bytes from leaving here.
         held: pieces that wait while bytes cannot flow; None in the list is the end of the stream.
@@ -32,7 +31,7 @@ cdef class End:
     cdef readonly object owner
     cdef public End far
     cdef public bint open
-    cdef readonly int64_t due_ns
+    cdef Due last                   # the delivery of the bytes that were sent last
     cdef public int64_t extra_ns
     cdef public bint clogged
     cdef public list held
@@ -46,6 +45,14 @@ cdef class End:
         self.open = True
         self.held = []
         self.troubled_ns = -1
+
+    @property
+    def due_ns(self):
+        """When the bytes that were sent last arrive. `Timeline.skip` puts that off."""
+        return self.due()
+
+    cdef int64_t due(self) noexcept:
+        return 0 if self.last is None else self.last.when_ns
 
 
 cdef class _Delivery(Due):
@@ -147,14 +154,14 @@ cdef class Wires:
             return
         for at in range(0, len(data), SEGMENT_SIZE):
             segment = data[at:at + SEGMENT_SIZE]
-            self.schedule(end, segment, max(due, end.due_ns) + len(segment) * 1_000_000_000 // rate)
-        end.troubled_ns = end.due_ns
+            self.schedule(end, segment, max(due, end.due()) + len(segment) * 1_000_000_000 // rate)
+        end.troubled_ns = end.due()
 
     cdef int schedule(self, End end, bytes data, int64_t due) except -1:
         cdef _Delivery delivery = _Delivery.__new__(_Delivery)
-        end.due_ns = max(due, end.due_ns + 1)  # bytes arrive in order
         delivery.wires, delivery.end, delivery.data = self, end.far, data
-        self.world.push(end.due_ns, delivery)
+        self.world.push(max(due, end.due() + 1), delivery)  # bytes arrive in order
+        end.last = delivery
         return 0
 
     cdef int deliver(self, End end, bytes data) except -1:

@@ -78,6 +78,17 @@ def test_bytes_arrive_in_order_each_within_its_delay(seed: int, pieces: float) -
     assert (len(pair.far.got) > 50) == (pieces > 0)
 
 
+def test_bytes_stay_in_order_when_time_is_skipped() -> None:
+    pair = Pair()
+    pair.end.extra_ns = 10 * MS
+    pair.network.send(pair.end, b"earlier")
+    pair.world.skip(SECOND)
+    pair.end.extra_ns = 0
+    pair.network.send(pair.end, b"later")
+    pair.pass_by(SECOND)
+    assert pair.far.text == b"earlierlater"
+
+
 def test_a_watcher_of_sends_sees_whole_frames_even_if_it_begins_between_two_pieces() -> None:
     pair, seen = Pair(pieces=1.0), []
     pair.network.send(pair.end, b"earlier")
