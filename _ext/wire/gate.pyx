@@ -412,6 +412,8 @@ cdef Py_ssize_t _user_name(bytes key, bint atomic, const uint8_t **name) except 
 
 cdef bint _find(Gate gate, bytes key, bint atomic, Match *match) except -1:
     """Find the rules of a stored key, or of the prefix of a scan. Return whether it has any."""
+    if key is None:
+        raise TypeError("a key must be bytes")
     cdef const uint8_t *name = <const uint8_t *>PyBytes_AS_STRING(key)
     cdef Py_ssize_t size = PyBytes_GET_SIZE(key), depth = 0, i
     cdef void *branch = <void *>gate.root
