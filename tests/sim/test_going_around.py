@@ -102,6 +102,17 @@ def test_a_write_leaves_a_node_that_is_cut_off_although_it_serves_other_requests
         assert not stage.user.core.is_silent(home.address)
 
 
+def test_a_machine_that_is_cut_off_blames_no_peer_although_its_workers_hear_each_other():
+    stage = Stage(nodes=6, workers=2)
+    home = stage.holders(KEY)[0]
+    stage.strike(CUT_FROM_PEERS, KEY)
+    stage.user.spawn(stage.user.calling(lambda call: call.get(KEY)))
+    stage.wait(0.4)
+    others = [peer for peer in home.node.cluster.view.peers if not peer.me]
+    assert any(peer.owed_ns > peer.heard_ns for peer in others)
+    assert not any(peer.silent_ns > peer.heard_ns for peer in others)
+
+
 @pytest.mark.parametrize("paused", [slice(1, 2), slice(1, 3)], ids=["one peer", "both peers"])
 def test_a_node_whose_peers_pause_is_not_cut_off(paused):
     stage = Stage()

@@ -5,7 +5,8 @@ This is the node's one rule for when a client's request goes around a peer. Comp
 
 The rule is that of the Python client (``_ext/client/core_silence.pxi``). A peer that owes a response and sends nothing
 gets a PING. If still nothing arrives, another peer gets one too. If that *witness* responds promptly, neither this node
-nor the whole cluster has stalled, and the first peer is *silent* until its next response.
+nor the whole cluster has stalled, and the first peer is *silent* until its next response. A worker of this machine
+is no witness against another machine, since it would also respond if this machine were cut off.
 
 Both steps wait longer for a distant peer. They wait only a little longer for one whose responses were slow for another
 reason, such as its disk, since that does not delay a PING.
@@ -140,8 +141,12 @@ class Silence(BackgroundTask):
         progress = self.runner.progress
         return progress.can_spare(peer) and not progress.holds_up_responses(peer, self.runner.now_ns)
 
+    def _may_witness(self, other: Peer, peer: Peer) -> bool:
+        is_apart = other.host != self.cluster.me.host or other.host == peer.host
+        return other.usable and is_apart and not other.me and other is not peer
+
     def _ask_witness(self, peer: Peer, check: _Check, now_ns: int) -> None:
-        others = [other for other in self.cluster.view.peers if other.usable and not other.me and other is not peer]
+        others = [other for other in self.cluster.view.peers if self._may_witness(other, peer)]
         check.witness_ns = now_ns + (now_ns - check.pinged_ns) // WITNESS_FACTOR
         if others:
             check.witness = max(others, key=lambda other: (other is not check.witness, other.heard_ns))
