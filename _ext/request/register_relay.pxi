@@ -24,6 +24,8 @@ cdef enum:
     NEAR_VALID_NS = 800_000_000
     # The time of another node may lag by so much.
     LAG_NS = 250_000_000
+    # This is longer than a round of heartbeats, and shorter than the silence after which a peer is suspected.
+    HEARD_NS = 500_000_000
     # A node remembers so many keys with a change whose outcome is unknown.
     UNSETTLED_MAX = 16384
 
@@ -115,6 +117,7 @@ cdef class ChangeRelay(Forward):
     cdef bint is_applied            # the key's state lists the change, but only another node knows its replies
     cdef bint is_unknown            # a copy that is not awaited any more may have taken effect
     cdef bint is_moving             # in this round, a seat of the key was in transit
+    cdef bint may_be_cut_off        # another worker of this machine has failed while members were cut off from it
     cdef int64_t void_ns            # when all copies that were sent are too old to be applied
     cdef int64_t lost_until_ns      # the same for the copies whose connection has ended
     cdef int64_t rest_until_ns      # when the next round begins; 0: a round is in progress
@@ -197,9 +200,13 @@ cdef class ChangeRelay(Forward):
     cdef bint ask(self, Peer peer) except -1:
         if peer in self.awaited or (peer.me and not self.table.voters.mine(self.partition)):
             return False
-        if self.change.is_own and self.change.name and self.valid_ns(peer) <= 0:
+        if self.change.is_own and self.change.name and (self.valid_ns(peer) <= 0 or self.is_beyond_cut(peer)):
             return False
         return Forward.ask(self, peer)
+
+    cdef bint is_beyond_cut(self, Peer peer) noexcept:
+        """Whether a copy would be stranded. Another worker can notice a cut of this machine before this node does."""
+        return self.may_be_cut_off and not peer.me and self.table.now_ns - peer.heard_ns >= HEARD_NS
 
     cdef int64_t valid_ns(self, Peer peer) noexcept:
         """Return for how long a copy that leaves now may be applied. That ends before the deadline on every clock."""
@@ -318,6 +325,7 @@ cdef class ChangeRelay(Forward):
                 self.release(who)
                 self.proceed()
                 return True
+        self.may_be_cut_off |= who.host == self.table.me.host and "cut_off" in details
         is_retry = self.release(who)
         if self.current is not self.table.me:
             self.refused(code, message, details, is_retry)

@@ -401,7 +401,8 @@ cdef class Connection(MemoryAccount):
 
     cdef int refuse(self, uint64_t id, object code, object message, object details) except -1:
         cdef Buffer body = Buffer()
-        if code == "unavailable" and (cut_off := self.node.count_cut_off()):
+        cdef bint may_lack_peers = code == "unavailable" or (code == "uncertain" and self.role_code == PEER)
+        if may_lack_peers and (cut_off := self.node.count_cut_off()):
             cut_off_ms = (self.handler.now_ns - self.handler.cut_off_ns) // 1_000_000
             details = {**(details or {}), "cut_off": cut_off, "cut_off_ms": cut_off_ms}
         encode_item(body, [<int>ERROR, id, code, message, details or {}], 0)

@@ -54,6 +54,14 @@ def test_the_limits(kind, fault, began_s, took_ms, traits, misses):
     assert worst_misses([call], fault, PERIODS) == [call] * misses
 
 
+@pytest.mark.parametrize("seed", [23, 33, 273])
+def test_a_worker_strands_no_copy_when_another_has_noticed_the_cut_of_their_machine(seed):
+    kinds = ["atomic SET NX", "atomic INCR", "atomic HSET"]
+    result = simulate_sla(seed, nodes=5, faults=[CUT_FROM_PEERS], kinds=kinds)
+    assert result.options.workers == 2
+    assert result.violation is None
+
+
 def test_the_replay_repeats_what_the_seed_has_drawn():
     drawn = json.loads(CliRunner().invoke(sim, ["--sla", "--seed", "3", "--json"]).output)
     again = json.loads(CliRunner().invoke(sim, [*drawn["replay"].split()[2:], "--json"]).output)
