@@ -171,6 +171,8 @@ def run(arguments: list[str]) -> int:
     parser.add_argument("--json", type=Path, metavar="FILE")
     options = parser.parse_args(arguments)
     chosen = [index for index, one in enumerate(SYSTEMS) if one.name.startswith(tuple(options.only or [""]))]
+    if not chosen:
+        parser.error(f"--only names no system: choose from {'; '.join(one.name for one in SYSTEMS)}")
     rows = []
     with ProcessPoolExecutor(options.jobs) as pool:
         for index, job in [(index, pool.submit(measure, index, options.cut)) for index in chosen]:
