@@ -94,6 +94,10 @@ class Surge(_Overload, Owner):
         self._unknown: Counter[bytes] = Counter()
         self._wasted = 0  # requests that the node has begun, and not finished in time
         self._in_time = 0
+        # Responses count for `SURGE_NS` from when the first can arrive, after a trip to connect and one to ask.
+        distance_ns = sim.network.distance_ns
+        trip_ns = 0 if distance_ns is None else 2 * distance_ns(self.place, host.name)
+        self._counted_until_ns = self._until_ns + 2 * trip_ns
         for _ in range(CONNECTIONS):
             sim.network.connect(self, host.name, host.listening, self._opened)
         self._tasks.append(self._program.spawn(self._run()))
@@ -137,7 +141,7 @@ class Surge(_Overload, Owner):
     def _count(self, response: list[Any], sent_ns: int, counter: bytes | None) -> None:
         now_ns, error = self._sim.world.now, response[2] if response[0] == Op.ERROR else None
         if error is None and now_ns - sent_ns <= SURGE_TIMEOUT_MS * MS:
-            self._in_time += now_ns <= self._until_ns
+            self._in_time += now_ns <= self._counted_until_ns
         elif error != "overloaded":
             self._wasted += 1
         if counter is not None:
